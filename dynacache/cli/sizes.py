@@ -13,9 +13,9 @@ from dynacache.cli.labels import prefix_label
 from dynacache.cli.measuring import Measured, Measurer
 from dynacache.cli.members import Report
 from dynacache.cli.output import Result, Table, format_key, plural
+from dynacache.cli.prefix_rows import Path, chosen_paths, paths_of
 from dynacache.cli.progress import progress_bar
 from dynacache.common.formatting import format_bytes
-from dynacache.core.observability.prefixes import is_function, prefix_of_key
 from dynacache.errors import UnavailableError
 
 PREFIXES_LIMIT: Final = 200_000
@@ -34,8 +34,8 @@ class Tally:
     key_count: int = 0
     size_bytes: int = 0
     _largest: list[Measured] = attrs.field(factory=list)
-    _keys: Counter[bytes] = attrs.field(factory=Counter)
-    _bytes: Counter[bytes] = attrs.field(factory=Counter)
+    _keys: Counter[Path] = attrs.field(factory=Counter)
+    _bytes: Counter[Path] = attrs.field(factory=Counter)
 
     def add(self, measured: Measured, delimiter: bytes) -> None:
         """Count one key."""
@@ -43,24 +43,22 @@ class Tally:
         self.size_bytes += measured.size_bytes
         keep = heapq.heappush if len(self._largest) < self.count else heapq.heappushpop
         keep(self._largest, measured)
-        prefix = prefix_of_key(measured.key, delimiter)
-        if not is_function(prefix) and len(prefix) <= len(self.below):
-            prefix = self.below + prefix_of_key(measured.key[len(self.below) :], delimiter)
-        self._keys[prefix] += 1
-        self._bytes[prefix] += measured.size_bytes
+        for path in paths_of(measured.key, self.below, delimiter):
+            self._keys[path] += 1
+            self._bytes[path] += measured.size_bytes
         if len(self._bytes) > PREFIXES_LIMIT:
             for small, _ in self._bytes.most_common()[PREFIXES_LIMIT // 2 :]:
                 del self._bytes[small], self._keys[small]
 
     def to_json(self) -> dict[str, Any]:
         """Return the totals, and the rows of both tables."""
-        prefixes = self._bytes.most_common(self.count)
+        prefixes = [(path, self._bytes[path]) for path in chosen_paths(self._bytes, self.count)[: self.count]]
         return {
             "count": self.key_count,
             "bytes": self.size_bytes,
-            "prefixes": [{"prefix": prefix, "count": self._keys[prefix], "bytes": size} for prefix, size in prefixes],
+            "prefixes": [{"prefix": path[-1], "count": self._keys[path], "bytes": size} for path, size in prefixes],
             "other": {
-                "count": self.key_count - sum(self._keys[prefix] for prefix, _ in prefixes),
+                "count": self.key_count - sum(self._keys[path] for path, _ in prefixes),
                 "bytes": self.size_bytes - sum(size for _, size in prefixes),
             },
             "largest": [

@@ -14,8 +14,8 @@ def explain(context: Context, key: str) -> Result:
     """Show what each node stores for a key, and why it last missed.
 
     Shows replicas, version vectors, expiry and pending hints, but not the value. In a version vector, `n1:3` stands
-    for three writes coordinated by n1; a process that has since exited appears as a hexadecimal id. Exits with 4 if no
-    replica responds.
+    for three writes coordinated by n1; `n1#2` is a second series of its writes, and a process that has since exited
+    appears as a hexadecimal id. Exits with 4 if no replica responds.
     """
     from dynacache.common.namespaces.names import qualify
     from dynacache.common.placement.table import MemberTable

@@ -1,5 +1,6 @@
 """Combines what every node reports about one key, for `dynacache explain` and the dashboard."""
 
+from collections import Counter
 from collections.abc import Mapping
 from typing import Any, Final
 
@@ -39,6 +40,8 @@ class Explanation:
     hints: list[dict[str, Any]]
     last_miss: dict[str, Any] | None
     verdict: str
+    unanswered: list[str]
+    """The owners without a report."""
     notes: list[str]
 
     @property
@@ -51,7 +54,7 @@ def explain_key(
     placement: _Report, table: MemberTable, reports: Mapping[str, _Report], errors: Mapping[str, str]
 ) -> Explanation:
     """Combine the key's "owners" report with each node's "explain" report or error."""
-    names = {f"{entry.generation:x}": entry.node_id for entry in table.entries.values()}
+    names = _actor_names(table, reports)
     write_owners = [node for report in reports.values() for node in report.get("write_owners", ())]
     owners = list(dict.fromkeys([*placement.get("owners", ()), *write_owners]))
     order = list(dict.fromkeys([*owners, *placement.get("fallbacks", ()), *reports, *errors]))
@@ -74,6 +77,7 @@ def explain_key(
         f" ({'counted' if hint['counted'] else 'not counted'} towards the write quorum)"
         for hint in hints
     ]
+    notes += _sibling_notes(reports, names)
     return Explanation(
         partition=placement.get("partition"),
         owners=owners,
@@ -82,6 +86,7 @@ def explain_key(
         hints=hints,
         last_miss=_last_miss(reports),
         verdict=_verdict(owners, reports),
+        unanswered=[node for node in owners if node not in reports],
         notes=notes,
     )
 
@@ -132,11 +137,34 @@ def _copy(copy: _Report, at_ms: int) -> str:
     if not record.get("found"):
         return "expired" if record.get("expire_ms") and record["expire_ms"] <= at_ms else "no live value"
     size = sum(each.get("payload_bytes", 0) for each in versions)
-    if len(kinds) > 1 and "counter" not in kinds:
-        return f"{len(kinds)} concurrent versions, {size} bytes"
+    if siblings := _siblings(record):
+        return f"{len(siblings)} concurrent versions, {size} bytes"
     if record.get("members"):
         return f"{kinds[0]} of {record['members']}, {record['bytes']} bytes"
     return f"{kinds[0] if kinds else 'value'}, {size} bytes"
+
+
+def _siblings(record: _Report) -> list[_Report]:
+    """Return the versions that conflict. Those of a counter, or of one type of collection, merge instead."""
+    versions = [each for each in record.get("versions") or () if each["kind"] != "tombstone"]
+    kinds = {each["kind"] for each in versions}
+    is_conflict = len(versions) > 1 and "counter" not in kinds and (len(kinds) > 1 or "value" in kinds)
+    return versions if is_conflict and record.get("found") else []
+
+
+def _sibling_notes(reports: Mapping[str, _Report], names: Mapping[str, str]) -> list[str]:
+    """Describe each concurrent version once, by the clock entry of its write."""
+    siblings = {each["dot"]: each for record in _records(reports) for each in _siblings(record)}
+    notes = []
+    for dot, version in sorted(siblings.items(), key=lambda item: (-item[1]["time_ms"], item[0])):
+        actor, _, n = dot.rpartition(":")
+        what = f"{version['payload_bytes']} bytes" if version["kind"] == "value" else f"a {version['kind']}"
+        notes.append(f"sibling {names[actor]}:{n}: {what}, written {format_timestamp(version['time_ms'])}")
+    return [*notes, "siblings conflict because each was written without knowing of the others"] if notes else []
+
+
+def _records(reports: Mapping[str, _Report]) -> list[_Report]:
+    return [record for report in reports.values() if (record := (report.get("copy") or {}).get("record"))]
 
 
 def _gone(copy: _Report) -> str:
@@ -145,15 +173,23 @@ def _gone(copy: _Report) -> str:
     return "" if reason in _NOTHING_KNOWN else reason
 
 
+def _actor_names(table: MemberTable, reports: Mapping[str, _Report]) -> dict[str, str]:
+    """Name the actors of all replicas by their nodes. The later ones of a process are numbered, as in ``n1#2``."""
+    nodes = {f"{entry.generation:x}": entry.node_id for entry in table.entries.values()}
+    actors = {actor for record in _records(reports) for actor in record.get("context") or ()}
+    actors |= {each["dot"].rpartition(":")[0] for record in _records(reports) for each in _siblings(record)}
+    names = {}
+    counts: Counter[str] = Counter()
+    for actor in sorted(actors, key=lambda each: (int(each.partition(".")[2] or 0), each)):
+        incarnation = actor.partition(".")[0]
+        name = nodes.get(incarnation, incarnation[:_INCARNATION_CHARACTERS])
+        counts[name] += 1
+        names[actor] = name if counts[name] == 1 else f"{name}#{counts[name]}"
+    return names
+
+
 def _clock(context: Mapping[str, int], names: Mapping[str, str]) -> str:
-    """Format a version vector with node names. Several actors of one process are distinguished by their base."""
-    parts = []
-    incarnations = [actor.partition(".")[0] for actor in context]
-    for actor, n in context.items():
-        incarnation, _, base = actor.partition(".")
-        name = names.get(incarnation, incarnation[:_INCARNATION_CHARACTERS])
-        parts.append(f"{name}{f'/{base}' if incarnations.count(incarnation) > 1 else ''}:{n}")
-    return " ".join(parts) or "-"
+    return " ".join(f"{names[actor]}:{n}" for actor, n in context.items()) or "-"
 
 
 def _state(report: _Report) -> str:
@@ -185,6 +221,12 @@ def _miss_line(miss: _Report | None) -> str:
     )
 
 
+def _marker(cause: _Report) -> str:
+    if not cause["name"]:
+        return "a flush" if cause["scope"] == "flush" else "the invalidation of too many tags"
+    return f"the {cause['scope']} {cause['name'].decode(errors='backslashreplace')!r}"
+
+
 def _verdict(owners: list[str], reports: Mapping[str, _Report]) -> str:
     """Summarise what a read of these replicas would find."""
     copies = {node: reports[node].get("copy") or {} for node in owners if node in reports}
@@ -200,6 +242,9 @@ def _verdict(owners: list[str], reports: Mapping[str, _Report]) -> str:
     tail = f" ({'; '.join(doubts)})" if doubts else ""
     if not copies:
         return f"now: unknown, because the owners are unreachable{tail}"
+    causes = [report["invalidated_by"] for report in reports.values() if report.get("invalidated_by")]
+    if causes and all(reports[node].get("invalidated_by") for node in found):
+        return f"now: invalidated by {_marker(causes[0])}{tail}"
     clocks = {tuple(sorted((record.get("context") or {}).items())) for record in records.values()}
     if found:
         if len(clocks) > 1:

@@ -1,7 +1,8 @@
 """Groups keys by their prefix, for reports of misses and of memory.
 
 A key's prefix is what stands before its first delimiter. The default key of a cached function, such as
-``shop.page(7)``, has the prefix ``shop.page(``, also behind a scope such as Django's ``:1:``.
+``shop.page(7)``, has the prefix ``shop.page(``, also behind a scope such as Django's ``:1:``. A key without a
+delimiter that ends with a number or a UUID, as in ``celery-task-meta-UUID``, has what stands before that.
 
 By default, Django begins every key with ``:1:``, so the first delimiter after that counts. Its sessions, pages and
 template fragments have no delimiter of their own, and are known by their names.
@@ -15,10 +16,13 @@ PREFIX_LIMIT_BYTES: Final = 64
 FUNCTION_LIMIT_BYTES: Final = 256
 """A function's name must end within this many bytes of its key."""
 
+_WITH_ID_LIMIT_BYTES: Final = 160
+"""Longer keys are not searched for an id, which would take too long."""
 _OPENING: Final = ord("(")
 _DOT: Final = ord(".")
 _COLON: Final = ord(":")
 _FUNCTION: Final = re.compile(rb"(?:^|:)([\w\x80-\xff-]+(?:\.[\w<>\x80-\xff-]+)+\()")
+_TRAILING_ID: Final = re.compile(rb"(.{1,%d}?)[-_./](?:\d[-_./\d]*|[\dA-Fa-f]{8}[-\dA-Fa-f]{8,})" % PREFIX_LIMIT_BYTES)
 _DJANGO_SCOPE: Final = re.compile(rb":\d+:")
 _DJANGO_FEATURE: Final = re.compile(
     rb"[^:]*:\d+:(?:django\.contrib\.sessions|views\.decorators\.cache|template\.cache)"
@@ -31,12 +35,16 @@ def prefix_of_key(key: bytes, delimiter: bytes) -> bytes:
         return function[1]
     if _DOT in key and (feature := _DJANGO_FEATURE.match(key, 0, PREFIX_LIMIT_BYTES)):
         return feature[0]
+    head = b""
     if key and key[0] == _COLON and (scope := _DJANGO_SCOPE.match(key)):
-        prefix, found, _ = key[scope.end() :].partition(delimiter)
-        prefix = scope[0] + prefix
-    else:
-        prefix, found, _ = key.partition(delimiter)
-    return prefix[:PREFIX_LIMIT_BYTES] if found else b""
+        head = scope[0]
+        key = key[scope.end() :]
+    prefix, found, _ = key.partition(delimiter)
+    if found:
+        return (head + prefix)[:PREFIX_LIMIT_BYTES]
+    if len(key) <= _WITH_ID_LIMIT_BYTES and (named := _TRAILING_ID.fullmatch(key)):
+        return head + named[1]
+    return b""
 
 
 def is_function(prefix: bytes) -> bool:

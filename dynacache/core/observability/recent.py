@@ -31,6 +31,7 @@ class _Period(Generic[NameT]):
 class Recent(Generic[NameT]):
     """The counts. Call `tick` about once a second."""
 
+    period_s: float = PERIOD_S
     _periods: deque[_Period[NameT]] = attrs.field(factory=lambda: deque([_Period(None)], PERIODS), init=False)
 
     def add(self, name: NameT | None, figure: str, count: int) -> None:
@@ -48,7 +49,7 @@ class Recent(Generic[NameT]):
         period = self._periods[-1]
         if period.began_s is None:
             period.began_s = now_s
-        elif now_s >= period.began_s + PERIOD_S:
+        elif now_s >= period.began_s + self.period_s:
             self._periods.append(_Period(now_s))
 
     def seconds(self, now_s: float) -> float:

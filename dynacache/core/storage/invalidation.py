@@ -15,7 +15,7 @@ A node that has missed retired markers *distrusts* its records below their water
 
 import sys
 from array import array
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Final
 
 import attrs
@@ -90,6 +90,9 @@ class Invalidation:
     invalidated: int = 0
     sweeps: int = 0
     swept: int = 0
+    on_removed: Callable[[Sequence[bytes], Sequence[bytes]], None] = lambda keys, records: None
+    """Takes the records that are about to lose all or a part of their value."""
+
     _retired: Markers = attrs.field(factory=Markers)
     """The watermarks of retired markers, as namespace-wide markers."""
 
@@ -265,8 +268,9 @@ class Invalidation:
                 yield _PAGE_COST * STEP_PAGES
 
     def _reduce(self, shard: int, key: bytes, remainder: bytes | None) -> None:
-        if self._store.live.get(shard, key) is not None:
+        if (record := self._store.live.get(shard, key)) is not None:
             self.invalidated += 1
+            self.on_removed((key,), (record,))
             if remainder is None or is_tombstone(remainder):
                 self._store.gone_keys.add(key, MissReason.INVALIDATED)
         self._store.reduce(shard, key, remainder, Cause.INVALIDATE, marked=False)
@@ -408,6 +412,7 @@ class Invalidation:
         return done
 
     def _remove_plain(self, entries: list[Entry], records: list[bytes]) -> None:
+        self.on_removed([entry[ENTRY_KEY_AT] for entry in entries], records)
         self._store.remove_plain(entries, records, Cause.INVALIDATE, MissReason.INVALIDATED)
         self.invalidated += len(entries)
 

@@ -38,7 +38,7 @@ from dynacache.common.versioning.layout import (
 from dynacache.common.versioning.records.invalidate import invalidate, remains
 from dynacache.common.versioning.records.packed import MAY_BE_OUTLIVED, SLIDING, TAGGED
 from dynacache.common.versioning.records.summaries import age_and_tags
-from dynacache.common.wire.marker_names import ALL_TAGS, FLUSH, PATTERN, TAG
+from dynacache.common.wire.marker_names import ALL_TAGS, FLUSH, PATTERN, TAG, marker_name
 from dynacache.common.wire.patterns import compile_pattern, whole_prefix
 from dynacache.core.storage.pattern_index import PatternIndex
 from dynacache.core.storage.records import is_tombstone
@@ -169,6 +169,21 @@ class _NamespaceMarkers:
         if time <= self.newest_for_key(key, time):
             return False
         return not blocks or time > max(map(self.newest_for_block, blocks))
+
+    def cause_of(self, key: bytes, time: int, tags: list[bytes]) -> tuple[int, bytes] | None:
+        """Return the kind and argument of a marker that is at least as late as ``time``."""
+        if time <= self.flush:
+            return FLUSH, b""
+        if time <= self.newest_pattern:
+            for length in self.prefix_lengths:
+                if time <= self.prefixes.get(key[:length], 0):
+                    return PATTERN, key[:length] + b"*"
+            if newest := self.patterns.newest_for(key, time):
+                return PATTERN, next(glob for glob, stamp in self.patterns.stamps.items() if stamp == newest)
+        for tag in tags:
+            if time <= self.tags.get(tag, 0):
+                return TAG, tag
+        return (ALL_TAGS, b"") if tags and time <= self.all_tags else None
 
     def newest_for_block(self, block: bytes) -> int:
         """Return the newest marker of a packed list of tags, or 0."""
@@ -352,6 +367,21 @@ class Markers:
         if space is None or not tags:
             return 0
         return max(space.all_tags, *(space.tags.get(tag, 0) for tag in tags))
+
+    def cause_of(self, key: bytes, record: bytes) -> bytes | None:
+        """Return the name of the widest marker that covers the oldest part of a record, if it can be told."""
+        namespace, key = (b"", key) if key[0] else _split_namespace(key)
+        space = self._spaces.get(namespace)
+        if space is None:
+            return None
+        if record[KIND_AT] == MANY:
+            time, blocks = age_and_tags(record)
+            tags = [tag for block in blocks for tag in tags_of(TAGGED, block)]
+        else:
+            (time,) = _unpack_time(record)
+            tags = [*tags_of(record[RECORD_FLAGS_AT], record, HEADER_BYTES + ENTRY_BYTES * record[ENTRY_COUNT_AT])]
+        found = space.cause_of(key, time, tags)
+        return None if found is None else marker_name(found[0], namespace, found[1])
 
     def _fate(self, space: _NamespaceMarkers, key: bytes) -> Fate:
         """Return a function that decides what the markers do to each version of a key."""

@@ -1,5 +1,7 @@
 """What a key's owners tell of it, joined: on real node cores in virtual time."""
 
+import re
+
 import pytest
 
 from dynacache.cli.output import Result
@@ -105,6 +107,24 @@ def test_concurrent_versions_have_different_clocks_until_they_meet(command, core
     answer = command("explain key").result
     assert row(answer, "n1")[3] != row(answer, "n2")[3]
     assert "different versions" in answer.record["verdict"]
+
+
+def test_each_sibling_has_its_clock_entry_but_a_collection_has_no_siblings(command, cores):
+    cores.cluster.cut_link("n1", "n2")
+    cores.cluster.cut_link("n1", "n3")
+    for node in ("n1", "n2"):
+        write(cores, node, Level.ONE)
+        cores.cluster.ask(node, [CALL, b"scores", 48, [[1.0, node.encode()]], Level.ONE], 0.6)
+    cores.cluster.heal()
+    cores.pause(15)
+    answer = command("explain key").result
+    assert row(answer, "n1")[2:4] == ("2 concurrent versions, 10 bytes", "n1:1 n2:1")
+    siblings = [note.partition(", written")[0] for note in answer.notes if note.startswith("sibling ")]
+    assert siblings == ["sibling n2:1: 5 bytes", "sibling n1:1: 5 bytes"]
+    answer = command("explain scores").result
+    assert row(answer, "n1")[2].startswith("sorted set of 2, ")
+    assert re.fullmatch(r"(n\d(#\d)?:\d ?)+", row(answer, "n1")[3])
+    assert not any("sibling" in note for note in answer.notes)
 
 
 def test_an_owner_that_is_silent_has_its_row(command, cores):

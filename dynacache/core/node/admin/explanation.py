@@ -19,13 +19,14 @@ from dynacache.common.versioning.layout import decode
 from dynacache.common.versioning.records.horizons import is_horizon
 from dynacache.core.node.health.clock_watch import ClockWatch
 from dynacache.core.node.peers.members import Members
+from dynacache.core.observability.removals import Removals, describe_marker
 from dynacache.core.repair.anti_entropy.core import AntiEntropy
 from dynacache.core.repair.hints.store import Hint, HintStore
 from dynacache.core.runtime.cluster_view import ClusterView
 from dynacache.core.runtime.turn import Turn
 from dynacache.core.storage.engine import Engine
 from dynacache.core.storage.records import deleted_ms, is_tombstone
-from dynacache.types import NodeId
+from dynacache.types import MissReason, NodeId
 
 _KINDS = {kernel.REGISTER: "value", kernel.TOMBSTONE: "tombstone", kernel.COUNTER: "counter"}
 
@@ -41,6 +42,7 @@ class Explainer:
     hints: HintStore
     anti_entropy: AntiEntropy
     watch: ClockWatch
+    removals: Removals
 
     def explain(self, key: bytes) -> dict[str, Any]:
         """Return what this node knows about a key."""
@@ -56,6 +58,7 @@ class Explainer:
             "write_owners": list(write_owners),
             "fallbacks": list(placement.preference(partition)[len(write_owners) :]),
             "copy": self._replica(partition, key),
+            "invalidated_by": self._invalidated_by(partition, key),
             "warming": partition in self.engine.warming,
             "stale": partition in self.engine.stale,
             "repair_pending": partition in self.engine.dirty,
@@ -64,6 +67,18 @@ class Explainer:
             "hints": [self._describe_hint(target, hint) for target, hint in self.hints.of_key(key) if hint.record],
             "last_miss": self.turn.misses.last(key),
         }
+
+    def _invalidated_by(self, partition: int, key: bytes) -> dict[str, Any] | None:
+        """Describe the marker that has removed the key's value, or will as soon as that is read."""
+        record = self.engine.peek(partition, key)
+        markers = self.engine.invalidation.markers
+        cause = None
+        if record is None or is_tombstone(record):
+            if self.engine.absence.why_gone(partition, key) == MissReason.INVALIDATED:
+                cause = self.removals.cause_for(key)
+        elif markers.is_dead(key, record):
+            cause = markers.cause_of(key, record)
+        return None if cause is None else describe_marker(cause)
 
     def _describe_hint(self, target: NodeId, hint: Hint) -> dict[str, Any]:
         return {

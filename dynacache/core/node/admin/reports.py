@@ -126,7 +126,7 @@ class Reports:
             "hints": self.hints,
             "hot": self.sampling.hot,
             "invalidations": lambda: {"node": self.cluster.node_id, **self.invalidations.report(argument)},
-            "misses": self.misses,
+            "misses": lambda: self.misses(with_keys=argument == "keys"),
             "namespaces": lambda: self.namespaces.report(argument),
             "node": self.own_state,
             "owners": lambda: self.owners(_check_key("owners", argument)),
@@ -208,9 +208,14 @@ class Reports:
             raise NotReady(f"key: no partitions of replication factor {factor_in(placed)} are known here yet")
         return placed
 
-    def misses(self) -> dict[str, Any]:
+    def misses(self, *, with_keys: bool = False) -> dict[str, Any]:
         """Return the misses by reason and prefix, and the invalidations that may have caused some."""
-        return {**self.sampling.misses(), "invalidated": self.invalidations.most_frequent(self.turn.now_s)}
+        return {
+            **self.sampling.misses(),
+            "latest": self.sampling.latest_misses() if with_keys else [],
+            "invalidated": self.invalidations.most_frequent(self.turn.now_s),
+            "removed": self.sampling.removals.most(),
+        }
 
     def hints(self) -> dict[str, Any]:
         """Return the hints for each target, and how many have been removed for each reason."""

@@ -11,15 +11,11 @@ from typing import Any, Final, NamedTuple
 
 import attrs
 
-from dynacache.common.wire.marker_names import FLUSH, PATTERN, TAG
+from dynacache.common.wire.marker_names import TAG
+from dynacache.core.observability.removals import COVERED_S, REPORTED_LIMIT, SCOPES
 from dynacache.errors import InvalidRequest
 
 LIMIT_ENTRIES: Final = 2_048
-FREQUENT_LIMIT: Final = 200
-FREQUENT_S: Final = 600.0
-"""How far `InvalidationLog.most_frequent` looks back. An invalidation causes misses for some time."""
-
-_SCOPES: Final = {FLUSH: "flush", PATTERN: "pattern", TAG: "tag"}
 
 
 class _Entry(NamedTuple):
@@ -64,19 +60,19 @@ class InvalidationLog:
         counts: Counter[_Entry] = Counter()
         ages_s: dict[_Entry, float] = {}
         for entry, time_s in zip(self._entries, self._times_s, strict=True):
-            if now_s - time_s <= FREQUENT_S:
+            if now_s - time_s <= COVERED_S:
                 counts[entry] += 1
                 ages_s[entry] = now_s - time_s
         ordered = sorted(counts, key=lambda entry: (-counts[entry], entry.kind == TAG, ages_s[entry]))
         return [
             {
-                "scope": _SCOPES[entry.kind],
+                "scope": SCOPES[entry.kind],
                 "namespace": entry.namespace.decode(),
                 "name": entry.argument,
                 "count": counts[entry],
                 "last_age_s": round(ages_s[entry], 1),
             }
-            for entry in ordered[:FREQUENT_LIMIT]
+            for entry in ordered[:REPORTED_LIMIT]
         ]
 
     def _since(self, position: int | None, namespaces: set[object]) -> list[list[Any]] | None:

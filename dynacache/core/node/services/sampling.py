@@ -18,6 +18,7 @@ from dynacache.core.observability.cpu_load import CpuLoad
 from dynacache.core.observability.hot_keys import HOT_KEYS_LIMIT, SAMPLED_ONE_IN, HotKeys
 from dynacache.core.observability.miss_counts import PREFIXES_LIMIT, MissCounts
 from dynacache.core.observability.recent import NAMES_LIMIT
+from dynacache.core.observability.removals import Removals
 from dynacache.core.runtime.cluster_view import ClusterView
 from dynacache.core.runtime.misses import Miss
 from dynacache.core.runtime.turn import Turn
@@ -27,6 +28,8 @@ from dynacache.errors import DynacacheError
 
 REPORTED_PREFIXES_LIMIT: Final = 200
 """Rows of misses by prefix in one report."""
+REPORTED_KEY_BYTES: Final = 384
+"""Enough of a key to find its prefixes."""
 
 
 @attrs.define(eq=False)
@@ -44,6 +47,7 @@ class Sampling:
     activity: Activity
     hot_keys: HotKeys = attrs.field(init=False)
     miss_counts: MissCounts = attrs.field(init=False)
+    removals: Removals = attrs.field(init=False)
     key_events: KeyEvents = attrs.field(init=False)
     on_requests: Callable[[list[Message]], None] | None = None
     """Called with each batch of a client, before it is sampled."""
@@ -63,6 +67,9 @@ class Sampling:
             )
             self.hot_keys.busy = busy
         self.miss_counts = MissCounts(self.settings.prefix_delimiter.encode(), self.activity)
+        invalidation = self.engine.invalidation
+        self.removals = Removals(invalidation.markers.cause_of)
+        invalidation.on_removed = self.removals.add
         self.key_events = KeyEvents(
             turn=self.turn,
             random=self.random,
@@ -100,6 +107,7 @@ class Sampling:
         self.settle()
         self.activity.recent.tick(now_s)
         self.miss_counts.recent.tick(now_s)
+        self.removals.tick(now_s)
 
     def settle(self) -> None:
         """Add the misses, hits and evictions since the last call to the figures of their namespaces."""
@@ -161,6 +169,15 @@ class Sampling:
                 for prefix, row in counts.recent.rows(REPORTED_PREFIXES_LIMIT).items()
             ],
         }
+
+    def latest_misses(self) -> list[list[Any]]:
+        """Return the beginning of the key, and the reason, of the latest misses in the period of the recent rates."""
+        since_ms = self.turn.now_ms - 1000 * self.miss_counts.recent.seconds(self.turn.now_s)
+        return [
+            [without_factor(key)[:REPORTED_KEY_BYTES], REASONS[reason]]
+            for key, at_ms, _, reason, *_ in self.turn.misses.latest
+            if at_ms >= since_ms
+        ]
 
     def _replicas_of(self, key: bytes) -> int:
         """Return over how many replicas clients may spread the reads of a hot key, or 0 if they may not."""

@@ -3,7 +3,8 @@
 import pytest
 
 from dynacache.common.wire.marker_names import TAG
-from dynacache.core.node.catalogue.invalidation_log import FREQUENT_LIMIT, FREQUENT_S, LIMIT_ENTRIES, InvalidationLog
+from dynacache.core.node.catalogue.invalidation_log import LIMIT_ENTRIES, InvalidationLog
+from dynacache.core.observability.removals import COVERED_S, REPORTED_LIMIT
 from dynacache.errors import InvalidRequest
 
 
@@ -35,8 +36,8 @@ def test_the_most_frequent_invalidations_are_recent_and_few():
     log = InvalidationLog()
     for time_s in (0.0, 20.0, 30.0):
         log.begin(TAG, b"web", b"often", time_s)
-    for number in range(2 * FREQUENT_LIMIT):
+    for number in range(2 * REPORTED_LIMIT):
         log.begin(TAG, b"", b"%d" % number, 40.0)
-    first, *others = log.most_frequent(FREQUENT_S + 10)
-    assert first == {"scope": "tag", "namespace": "web", "name": b"often", "count": 2, "last_age_s": FREQUENT_S - 20}
-    assert len(others) == FREQUENT_LIMIT - 1
+    first, *others = log.most_frequent(COVERED_S + 10)
+    assert first == {"scope": "tag", "namespace": "web", "name": b"often", "count": 2, "last_age_s": COVERED_S - 20}
+    assert len(others) == REPORTED_LIMIT - 1
