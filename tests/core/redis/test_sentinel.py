@@ -84,6 +84,31 @@ def test_an_isolated_node_names_nobody(cluster, links):
     assert b"standalone" in links["n1"]("HELLO 2")
 
 
+def test_a_node_that_is_cut_off_is_named_by_nobody_until_it_returns(cluster, links):
+    def named(name):
+        """Ask from many new hosts, so that every candidate is chosen."""
+        replies = set()
+        for number in range(30):
+            links[name].session.client.address = f"{cluster.now_s} {number}:1"
+            reply = links[name](ASK)
+            replies.add(None if error_of(reply) else reply[0].decode())
+        return replies
+
+    def settle():
+        for _ in range(12):
+            announce(cluster, links)
+
+    failing, others = "n1", {"n2", "n3"}
+    for other in sorted(others):
+        cluster.block(failing, other)
+        cluster.block(other, failing)
+    settle()
+    assert {name: named(name) for name in links} == {failing: {None}, **dict.fromkeys(others, others)}
+    cluster.heal()
+    settle()
+    assert all(named(name) == set(links) for name in links)
+
+
 def test_refusals_say_what_to_do(links):
     link = links["n1"]
     assert "cluster drain" in error_of(link("SENTINEL FAILOVER mymaster"))

@@ -3,6 +3,7 @@
 import pytest
 import redis
 
+from dynacache.cli import main
 from tests.processes.nodes import HOST, free_ports, nodes_in, until
 from tests.server.gateway.resp.link import Link, error_of
 
@@ -38,3 +39,36 @@ def test_a_client_and_a_subscriber_learn_of_a_stop_and_of_a_crash(tmp_path):
                 payload = f"mymaster {HOST} {port} {HOST} {last}".encode()
                 assert link.read() == [b"message", b"+switch-master", payload]
                 assert sentinel.discover_master("mymaster") != (HOST, port)
+
+
+class AskAgain(redis.SentinelManagedSSLConnection):
+    """As in the guide."""
+
+    def _connect(self):
+        self.host, self.port = self.connection_pool.get_master_address()
+        return super()._connect()
+
+
+def test_a_client_with_tls_and_a_token_finds_a_node_and_keeps_its_role(tmp_path, capsys):
+    port, resp_port = free_ports(2)
+    secret, tokens = tmp_path / "secret", tmp_path / "tokens.toml"
+    secret.write_text("a secret of the test's own node")
+    assert main(["tls", "init", "localhost", f"--directory={tmp_path}"]) == 0
+    capsys.readouterr()
+    assert main(["tokens", "create", "reader", "--role=read", f"--file={tokens}"]) == 0
+    token = capsys.readouterr().out.split()[-1]
+    files = {"cert": "localhost.pem", "key": "localhost-key.pem", "ca": "ca.pem"}
+    flags = [f"--tls-{name}={tmp_path / file}" for name, file in files.items()]
+    flags += [f"--secret-file={secret}", f"--tokens-file={tokens}", "--advertise-host=localhost"]
+    with nodes_in(tmp_path) as nodes:
+        node = nodes.start(port, "--founders=1", f"--resp-port={resp_port}", *flags)
+        until(lambda: node.log("node.serving"), 60, "the node serves")
+        options = {"password": token, "ssl": True, "ssl_ca_certs": str(tmp_path / "ca.pem")}
+        with (
+            redis.Sentinel([("localhost", resp_port)], sentinel_kwargs=options) as sentinel,
+            sentinel.master_for("mymaster", connection_class=AskAgain, **options) as client,
+        ):
+            assert sentinel.discover_master("mymaster") == ("localhost", resp_port)
+            assert client.get("key") is None
+            with pytest.raises(redis.exceptions.NoPermissionError):
+                client.set("key", 1)
