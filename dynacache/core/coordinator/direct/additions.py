@@ -71,7 +71,7 @@ class UpdatePlan:
     check: int
     """What the replicas must check, or 0 unless it can be a plain addition."""
     is_direct: bool
-    """It is a plain addition or an ``add``, so it is served between turns."""
+    """It is a plain addition, or a conditional set with a short reply, so it is served between turns."""
     may_be_task: bool
     """It is a push in a colocated namespace."""
 
@@ -85,8 +85,8 @@ class UpdatePlan:
         is_usual = request.level == Level.QUORUM and not request.is_relayed
         if is_usual and is_addition and not (request.flags or namespace.sliding):
             self._plan_addition(request)
-        is_add = request.operation == SET and not request.flags & FLAG_PREVIOUS
-        self.is_direct = self.check != 0 or (is_usual and is_add)
+        is_set = request.operation == SET and not request.flags & FLAG_PREVIOUS
+        self.is_direct = self.check != 0 or (is_usual and is_set)
 
     def _plan_addition(self, request: Request) -> None:
         namespace = self.namespace

@@ -24,7 +24,7 @@ cdef class Updates:
 
 cpdef set crowded_keys(messages)
 cpdef bint is_update(message) except -1
-cdef bint _is_add(request) except -1
+cdef bint _has_condition(request) except -1
 cdef bint _writes_one_key(request) except -1
 cdef bint _is_writing_call(call) except -1
 cdef tuple _options_of(message, Py_ssize_t value_limit_bytes)

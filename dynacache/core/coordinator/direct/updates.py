@@ -1,10 +1,10 @@
-"""The fast path for the writes to counters and collections and for ``add``, in a turn or between two.
+"""The fast path for the writes to counters and collections and for ``add`` and ``replace``, in a turn or between two.
 
 Each combination of an operation and its options goes through the general parser once, as in ``dispatch.fast_path``.
 At a healthy first owner, an update then becomes a plain addition or a transaction. Another node relays or forwards it
 there. Any doubt leaves it to the general path, which names the error.
 
-Between turns, only an ``add`` and the creation of a key begin a transaction (``node.services.direct_transactions``).
+Between turns, only those two and the creation of a key begin a transaction (``node.services.direct_transactions``).
 
 A correction can repeat only the latest transaction on a key. So if an input has writes to a key that cannot all be
 plain additions, they are left to ``transaction.coalescing``, which makes one transaction of them.
@@ -35,13 +35,11 @@ from dynacache.core.coordinator.transaction.coalescing import Coalescer
 from dynacache.core.runtime.routes import Route
 from dynacache.core.storage import primitives
 from dynacache.errors import DynacacheError
-from dynacache.types import WriteCondition
 
 _CALL_AT: Final = position(CALL, "call")
 _PAYLOAD_FLAGS_AT: Final = position(SET, "payload_flags")
 _PAYLOAD_AT: Final = position(SET, "payload")
 _CONDITION_AT: Final = position(SET, "condition")
-_IF_ABSENT: Final = int(WriteCondition.IF_ABSENT)
 _WRITING_CALLS: Final = frozenset([number for number in OPERATIONS if not is_read(number)])
 
 Relay = Callable[[ConnectionId, Route, Any, bytes], bool]
@@ -182,14 +180,14 @@ def crowded_keys(messages: list[Any]) -> set[bytes]:
 
 
 def is_update(message: Any) -> bool:
-    """Return whether an unchecked request is an increment, a call or an ``add``, and has a key."""
+    """Return whether an unchecked request is an increment, a call or a conditional set, and has a key."""
     if len(message) <= KEY_AT or type(message[KEY_AT]) is not bytes:
         return False
-    return _is_add(message) if message[0] == SET else message[0] in ACCUMULATING
+    return _has_condition(message) if message[0] == SET else message[0] in ACCUMULATING
 
 
-def _is_add(request: Any) -> bool:
-    return len(request) > _CONDITION_AT and request[_CONDITION_AT] == _IF_ABSENT
+def _has_condition(request: Any) -> bool:
+    return len(request) > _CONDITION_AT and bool(request[_CONDITION_AT])
 
 
 def _writes_one_key(request: Any) -> bool:

@@ -17,8 +17,8 @@ them in a build without that loop. Consecutive inputs of a turn share a flight. 
 anything else, so that replicas get all writes in order.
 
 Plain additions (``coordinator.direct.updates``) take the same road. Between turns, `take_updates` stores those of an
-input or relays them to their first owners, and leaves the rest. In a turn, the dispatcher offers them one by one. An
-``add``, or an addition that creates its key, needs a transaction (``direct_transactions``).
+input or relays them to their first owners, and leaves the rest. In a turn, the dispatcher offers them one by one. A
+conditional set, or an addition that creates its key, needs a transaction (``direct_transactions``).
 """
 
 import math

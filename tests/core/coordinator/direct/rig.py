@@ -125,6 +125,10 @@ def add(key, value=b"v", ttl_ms=0):
     return [SET, key, 1, value, 0, 0, ttl_ms, 0, int(WriteCondition.IF_ABSENT), None, None]
 
 
+def replace(key):
+    return [SET, key, 1, b"9", 0, 0, 0, 0, int(WriteCondition.IF_PRESENT), None, None]
+
+
 def key_of(cluster, namespace="", place=0):
     """Return a key of which n1 is the first owner, or a later one."""
     keys = (qualify(namespace, b"k%d" % number) for number in range(99))

@@ -11,7 +11,7 @@ from dynacache.common.wire.messages import CALL, COMMAND, DELETE, ERROR, GET, IN
 from dynacache.core.coordinator.direct.additions import TOGETHER_LIMIT
 from dynacache.core.coordinator.transaction.missed_writes import content_of
 from dynacache.errors import NotReady
-from tests.core.coordinator.direct.rig import DirectCluster, add, key_of
+from tests.core.coordinator.direct.rig import DirectCluster, add, key_of, replace
 from tests.core.coordinator.transaction.broken_link import after_a_missed, holding
 from tests.core.coordinator.ttl_requests import KEY, NUMBERS
 from tests.fake_cluster import CLIENT
@@ -48,7 +48,7 @@ def drawn_request(random, keys):
         [CALL, key, NUMBERS[random.choice(["list.push_left", "list.push_right"])], [[member]], *options],
     ]
     others = [[DELETE, key], [SET, key, 1, b"7"], [TOUCH, key, 900], [GET, key, 3], random.choice(additions)]
-    additions.append(add(key, b"8", ttl_ms))
+    additions.append(random.choice([add(key, b"8", ttl_ms), replace(key)]))
     request = additions[at % len(additions)] if random.random() < 0.9 else random.choice(others)
     if request in additions and random.random() < 0.06:
         request[random.randrange(2, len(request))] = random.choice(ODD)

@@ -1,11 +1,11 @@
-"""An ``add`` or a creation begins its transaction between turns, and needs none unless something unusual happens."""
+"""A conditional set or a creation runs between turns, unless something unusual happens."""
 
 import pytest
 
 from dynacache.common.wire.messages import DELETE, DONE, GET, INCREMENT, NUMBER, SET
 from dynacache.core.admission.pacing import DIRECT_CREDIT
 from dynacache.types import WriteCondition
-from tests.core.coordinator.direct.rig import DirectCluster, add, key_of, plain
+from tests.core.coordinator.direct.rig import DirectCluster, add, key_of, plain, replace
 from tests.fake_cluster import CLIENT
 
 
@@ -30,6 +30,7 @@ def is_idle(node):
     [
         ([], add, DONE, True),
         ([plain], add, DONE, False),
+        ([plain], replace, DONE, True),
         ([plain, lambda key: [DELETE, key]], add, DONE, True),
         ([], lambda key: [INCREMENT, key, 5], NUMBER, 5),
         ([plain, lambda key: [DELETE, key]], lambda key: [INCREMENT, key, 5], NUMBER, 5),
