@@ -3,6 +3,7 @@
 import shlex
 from collections.abc import Collection, Iterator, Mapping
 
+from ..faults.wording import counted
 from ..report.calls import ShownCall
 from ..report.page import Link, Page, Tone, Verdict
 from .counts import Run
@@ -11,6 +12,7 @@ from .guarantees import Status, checks
 from .load import KEYS_AT_REST, Call, Kind
 from .report import bound_text, figure_text, setup_table, shown_counts
 from .results import Series
+from .scenario import Bound
 from .timeline import recording_of, shown_calls, slow_s_of, subject_of
 
 _TONES = {Status.VIOLATED: Tone.BAD, Status.NOT_COVERED: Tone.WARNING, Status.HELD: Tone.GOOD}
@@ -26,7 +28,7 @@ def page_of(run: Run, series: Series, key: str | None) -> Page:
     return Page(
         title=scenario.name,
         has_passed=series.has_passed,
-        facts=[*facts, ("Repeat", repeat), *(("Warning", each) for each in series.warnings)],
+        facts=[*facts, *_remarks(run), ("Repeat", repeat), *(("Warning", each) for each in series.warnings)],
         recording=recording,
         end_s=recording.zero_s + scenario.duration_s,
         clients=list(scenario.clients),
@@ -36,6 +38,13 @@ def page_of(run: Run, series: Series, key: str | None) -> Page:
         counts=list(_counts(run, series, shown)),
         first_key=None if key is None else subject_of(run, key),
     )
+
+
+def _remarks(run: Run) -> Iterator[tuple[str, str]]:
+    prepared = counted(len(run.history.calls) - len(run.calls), "value")
+    yield "Setup", f"{prepared} written before the load, which the verdicts check too"
+    if run.scenario.compares_local_reads:
+        yield "Shown", "the run with local reads"
 
 
 def _guarantees(run: Run, shown: Mapping[Call, ShownCall]) -> Iterator[Verdict]:
@@ -88,8 +97,7 @@ def _calls_by_count(run: Run) -> dict[str, Collection[Call]]:
     """Return the calls behind each count that has any. A lost increment could be any of its counter."""
     calls = run.calls
     failed = [call for call in calls if call.error]
-    limit_s = run.scenario.expected[SLOWEST].most if SLOWEST in run.scenario.expected else 0.0
-    by_latency = sorted(calls, key=lambda call: call.end_s - call.begin_s)
+    limit_s = run.scenario.expected.get(SLOWEST, Bound()).most
     return {
         "calls": calls,
         "failed_calls": failed,
@@ -110,5 +118,5 @@ def _calls_by_count(run: Run) -> dict[str, Collection[Call]]:
         "lost_jobs": run.jobs.lost,
         "jobs_taken_twice": run.jobs.repeated_pops,
         "lost_to_concurrent": run.hidden,
-        SLOWEST: [call for call in by_latency if call.end_s - call.begin_s > limit_s] or by_latency[-1:],
+        SLOWEST: [call for call in calls if call.end_s - call.begin_s > limit_s],
     }

@@ -198,7 +198,13 @@ def _why_concurrent(recording: Recording, key: Subject, earlier_dot: Dot, later_
         return f"{made} beside {earlier.name}, and {UNKNOWN}."
     if _knows(recording, later.node, earlier, before):
         return f"{made} and left {earlier.name} beside it although it had seen that, and {UNKNOWN}."
-    missed = f"{earlier.name} from {recording.time(earlier.moment.at_s)}"
+    births = recording.replicas(key).births
+    same = [
+        each for each in births.values() if each.version.kind == REGISTER and not _differ(each, births[earlier_dot])
+    ]
+    is_ambiguous = any(each.node != earlier.node for each in same)  # as after a retry at another coordinator
+    name = f"{earlier.node}'s write of {earlier.name}" if is_ambiguous else earlier.name
+    missed = f"{name} from {recording.time(earlier.moment.at_s)}"
     return f"{made} without having {missed}: {_why_missing(recording, earlier, later.node, before)}."
 
 

@@ -46,7 +46,11 @@ class Key(NamedTuple):
 def ranked(recording: Recording, calls: Sequence[ShownCall], first: Subject | None) -> list[Key]:
     """Return all keys, beginning with the chosen ones."""
     found = _lessons(recording, calls, first)
-    rest = sorted(found, key=lambda key: (_weight(found[key], set()), found[key].total()), reverse=True)
+    interest = {
+        key: (_weight(lessons, set()), lessons.total(), len(recording.replicas(key).changes))
+        for key, lessons in found.items()
+    }
+    rest = sorted(found, key=interest.__getitem__, reverse=True)
     chosen: list[Subject] = []
     shown: set[Flaw | Repair] = set()
     while rest and len(chosen) < _MOST:

@@ -29,7 +29,7 @@ _Item = TypeVar("_Item")
 DATA_LIMIT_BYTES: Final = 1_700_000
 """Diagrams are added until they and the calls fill this. That of the first key is always included."""
 CALLS_LIMIT: Final = 8_000
-ROWS_LIMIT: Final = 5_000
+ROWS_LIMIT: Final = 2_500
 """The most events in one diagram."""
 
 
@@ -202,7 +202,9 @@ class _Packer:
 
     def _diagram(self, subject: Subject) -> dict[str, Any]:
         rows = rows_of(self._recording, subject, self._calls_by_key)
-        first_finding = next((number for number, row in enumerate(rows) if row.why or (row.call and row.call.flaws)), 0)
+        explained = [number for number, row in enumerate(rows) if row.why]
+        flawed = [number for number, row in enumerate(rows) if row.call and row.call.flaws]
+        first_finding = min(explained or flawed, default=0)
         first = max(0, min(first_finding - ROWS_LIMIT // 5, len(rows) - ROWS_LIMIT))
         return {
             "owners": self._recording.owners(subject),

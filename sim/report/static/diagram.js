@@ -125,6 +125,12 @@ class Diagram {
     this.box.scrollTop = Math.min(lowest, Math.max(highest, wanted));
   }
 
+  /** Returns the first explained finding, or else the first sign of trouble. */
+  opening() {
+    const isTrouble = (row) => ["dropped", "delayed", "hint", "repair"].some((each) => row.traits.includes(each));
+    return this.findings.find((row) => row.why) ?? this.findings[0] ?? this.rows.find(isTrouble) ?? this.rows[0];
+  }
+
   /** Returns the finding after the selected row, or with a negative direction before it. */
   neighbor(direction) {
     const index = this.rows.indexOf(this.selected);

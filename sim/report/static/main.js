@@ -85,7 +85,7 @@ function drawLegend() {
   byId("legend").append(...topics, sample("is-request is-answer", "answer"), sample("is-request is-dropped", "not delivered"));
 }
 
-/** Shows a key, at the row that `choose` returns or else at its first explained finding. */
+/** Shows a key, at the row that `choose` returns or else where it gets interesting. */
 function openKey(key, choose = () => null) {
   if (diagram?.key !== key) {
     diagram = new Diagram(byId("diagram"), key, showSelection);
@@ -98,14 +98,14 @@ function openKey(key, choose = () => null) {
     if (!diagram.findings.length) byId("routine").checked = true;
     showRoutine();
   }
-  const row = choose(diagram.rows) ?? diagram.findings.find((each) => each.why) ?? diagram.findings[0] ?? diagram.rows[0];
+  const row = choose(diagram.rows) ?? diagram.opening();
   if (row) diagram.select(row);
 }
 
 function openCall(call) {
   if (!call.key.rows) return announce(`This file has no room for the diagram of ${call.key.name}. Ask for it with --timeline.`);
   openKey(call.key, (rows) => rows.findLast((row) => row.call === call && row.kind === "result"));
-  if (diagram.selected?.call !== call) announce("This diagram has no row for that call, and shows the key from its first finding.");
+  if (diagram.selected?.call !== call) announce("This diagram has no row for that call, and opens elsewhere.");
   byId("key-view").scrollIntoView();
   byId("diagram").focus({ preventScroll: true });
 }

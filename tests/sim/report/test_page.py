@@ -16,6 +16,12 @@ from tests.server.gateway.browser import chromium
 from tests.sim.play.scenarios import SPLIT, played
 from tests.sim.report.runs import AWKWARD, MARKUP, awkward_failure, data_of, html, recorded
 
+IS_SELECTION_IN_VIEW = """
+    const parts = ["#diagram .head", "#diagram [aria-selected]", "#diagram"];
+    const [head, row, box] = parts.map((each) => document.querySelector(each).getBoundingClientRect());
+    return head.bottom <= row.top && row.bottom <= Math.min(box.bottom, innerHeight);
+"""
+
 
 @pytest.fixture(scope="module")
 def split():
@@ -118,6 +124,8 @@ def check_keyboard(browser):
     assert press(Keys.ENTER).get_attribute("id") == "diagram"
     assert second.partition(": ")[2] in selected()
     assert "Why: " in selected()
+
+    assert browser.driver.execute_script(IS_SELECTION_IN_VIEW)
 
     before = selected()
     press(Keys.ARROW_UP)
