@@ -107,7 +107,8 @@ class Node(NodeParts):
             self.relayed_requests,
             self.direct,
             self.dispatcher,
-            self.peer_messages.replica,
+            self.replica,
+            self.replica_reads,
             self.peer_messages.record_filter,
             transactions,
         )

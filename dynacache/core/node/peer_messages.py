@@ -57,6 +57,7 @@ from dynacache.common.wire.requests import RESULT_AT, RID_AT
 from dynacache.common.wire.rows import ABSENT, build, unpack, with_field
 from dynacache.core.coordinator.dispatch.dispatcher import Dispatcher
 from dynacache.core.coordinator.dispatch.slot_order import SlotOrder
+from dynacache.core.coordinator.read.replica_reads import ReplicaReads
 from dynacache.core.coordinator.request.lateness import AGE_SLACK_S, TOO_LATE
 from dynacache.core.coordinator.write.replica import Replica
 from dynacache.core.node.catalogue.record_filter import RecordFilter
@@ -108,6 +109,7 @@ class PeerMessages:
     in_flight: InFlight
     members: Members
     replica: Replica
+    replica_reads: ReplicaReads
     dispatcher: Dispatcher
     background: Background
     quarantine: Quarantine
@@ -203,7 +205,7 @@ class PeerMessages:
         if message[DIGEST_AT] != self.cluster.digest:
             self.members.refuse_stale(connection, message[REQUEST_ID_AT])
         else:
-            self.replica.read(connection, message)
+            self.replica_reads.read(connection, message)
 
     def _reply(self, connection: ConnectionId, peer: Peer, message: Message, now: Instant) -> None:
         request_id = message[REQUEST_ID_AT]

@@ -21,8 +21,8 @@ from dynacache.common.versioning.collections.record import Collection, decode_co
 from dynacache.common.versioning.collections.write import Edit
 from dynacache.common.versioning.kernel import State
 from dynacache.common.versioning.records import packed
+from dynacache.core.coordinator.read import replica_reads
 from dynacache.core.coordinator.read.collection_calls import CollectionReader
-from dynacache.core.coordinator.write import replica
 from dynacache.core.repair.hints import store as hints
 from dynacache.types import Level
 from sim.directed.script import Script
@@ -307,7 +307,7 @@ BUGS = (
     Bug(
         "a sketch misses a page", "I2",
         "a comparison of large collections leaves out the last page that differs",
-        (Patch(replica, "answer", _forget_last_page),),
+        (Patch(replica_reads, "answer", _forget_last_page),),
         lambda: _missed([("set.add", _names(b"a", 1_200))], [("set.add", _names(b"b", 20))], [("set.members",)]),
     ),
     Bug(

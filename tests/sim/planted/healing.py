@@ -8,7 +8,7 @@ from collections.abc import Callable
 from typing import Any
 
 from dynacache.common.versioning.records import packed
-from dynacache.core.coordinator.write.replica import Replica
+from dynacache.core.coordinator.read.replica_reads import ReplicaReads
 from dynacache.core.node.health.lost_coordinators import LostCoordinators
 from dynacache.core.node.health.quarantine import Quarantine
 from dynacache.core.repair.anti_entropy.context import AntiEntropyContext
@@ -100,7 +100,7 @@ def _reads_while_filled() -> Scenario:
 
 
 def _absent(original: Callable[..., Any]) -> Callable[..., Any]:
-    def answer(self: Replica, key: Any, prefix: Any) -> Any:
+    def answer(self: ReplicaReads, key: Any, prefix: Any) -> Any:
         answer = original(self, key, prefix)
         return None if answer is False else answer
 
@@ -195,7 +195,7 @@ BUGS = (
     Bug(
         "a copy that is filled answers absent", "I21",
         "during a state transfer, a replica treats the keys that it lacks as deleted",
-        (Patch(Replica, "_answer", _absent),), _reads_while_filled,
+        (Patch(ReplicaReads, "_answer", _absent),), _reads_while_filled,
     ),
     Bug(
         "owners never compare", "I2",

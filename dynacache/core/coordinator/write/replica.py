@@ -1,4 +1,4 @@
-"""The replica's side of replication: merges ``WRITE`` groups and answers ``READ`` batches from other coordinators.
+"""The replica's side of replication: merges the ``WRITE`` groups of other coordinators.
 
 One acknowledgement covers a whole group and lists the exceptions by position. A fallback node stores the records as
 hints. An acknowledgement that no client waits for is held until the next reply on its connection, or for as long as
@@ -6,8 +6,7 @@ the coordinator allows. A message whose timestamp is too far ahead is refused, a
 
 A slow disk delays no answer. An acknowledgement then says that it is unsynced, and a plain one follows the sync.
 
-A stale replica lists its writes as exceptions that do not count, because catching up may discard them. A warming or
-stale replica answers reads with data that does not count toward a quorum, and never with "absent".
+A stale replica lists its writes as exceptions that do not count, because catching up may discard them.
 """
 
 import math
@@ -19,27 +18,22 @@ from typing import Any, Final
 import attrs
 
 from dynacache.common.events import ConnectionId, Message
-from dynacache.common.metadata.catalogue import Catalogue
 from dynacache.common.placement.partitions import key_hash, partition_of_key
 from dynacache.common.versioning.hybrid_clock import COUNTER_BITS
 from dynacache.common.versioning.records import packed
 from dynacache.common.versioning.records.fast_merge import is_first_write
-from dynacache.common.versioning.records.page_diff import answer, is_large, is_sketch
-from dynacache.common.wire.messages import ANSWERS_LIMIT_BYTES, KEY_LIMIT_BYTES, READ_REPLY, WRITE_ACK
+from dynacache.common.wire.messages import KEY_LIMIT_BYTES, WRITE_ACK
 from dynacache.common.wire.peers import (
     ALREADY_DELETED,
-    ASK_WITH_A_SKETCH,
     BELOW_WATERMARK,
     CHECK_ADDITIONS,
     CHECK_DELETE,
     CHECK_TTL,
     CHECK_VOTE,
-    ONLY_THE_TIME,
     SEND_THE_REQUEST,
     TAKEN_UNCOUNTED,
     UNSYNCED,
     WHOLE_GROUP,
-    Read,
     Write,
 )
 from dynacache.common.wire.positions import WRITE_OPERATION_IDS_AT
@@ -47,8 +41,7 @@ from dynacache.common.wire.rows import unpack
 from dynacache.config.coordination import CoordinationConfig
 from dynacache.core.coordinator.local.key_locks import exceeds_hints
 from dynacache.core.coordinator.local.store import LocalStore
-from dynacache.core.coordinator.local.watermarks import absence, refusal
-from dynacache.core.coordinator.read.times import time_answer
+from dynacache.core.coordinator.local.watermarks import refusal
 from dynacache.core.coordinator.write.addition_checks import find_missed_overwrite, find_ttl_conflict
 from dynacache.core.coordinator.write.conflicts import find_conflict
 from dynacache.core.coordinator.write.operation_ids import OperationIds
@@ -57,7 +50,7 @@ from dynacache.core.coordinator.write.rival_deletes import is_already_deleted, i
 from dynacache.core.coordinator.write.threats import Conflicts, Threat, find_threats, report_when_decided
 from dynacache.core.coordinator.write.votes import Voter, Votes
 from dynacache.core.runtime.cluster_view import ClusterView
-from dynacache.core.runtime.jobs import Job, Jobs, Pause
+from dynacache.core.runtime.jobs import Job, Jobs
 from dynacache.core.runtime.turn import Turn
 from dynacache.core.storage.memory.workspace import Use
 from dynacache.errors import ClockUnsafe, DiskFailed, DynacacheError, InvalidRequest, Overloaded
@@ -84,7 +77,6 @@ class Replica:
     cluster: ClusterView
     local: LocalStore
     settings: CoordinationConfig
-    catalogue: Catalogue
     jobs: Jobs
     operations: OperationIds
     _delayed: dict[ConnectionId, list[Message]] = attrs.field(factory=dict)
@@ -102,7 +94,7 @@ class Replica:
         fields = (*message, *_WRITE_DEFAULTS)
         _, request_id, clock, _, _, hint_for, payload, is_batch, must_win, confirmed_at, delay_ms, *_ = fields
         has_rare_fields = len(message) > WRITE_OPERATION_IDS_AT
-        if not turn.state.clock_safe or not self._clock_accepted(clock):
+        if not turn.state.clock_safe or not self.accepts_clock(clock):
             self._refuse_group(connection, request_id, ClockUnsafe)
             return
         if turn.clock.last - clock >> COUNTER_BITS > self.settings.max_message_age_ms:
@@ -222,8 +214,7 @@ class Replica:
             self.turn.call_at(due_s, self._release_all)
 
     def _acknowledge(self, connection: ConnectionId, reply: Message) -> None:
-        if connection in self._delayed:
-            self._release(connection)
+        self.release_acknowledgements(connection)
         if self.turn.state.disk_is_slow:
             self._reply_after_sync(connection, reply)
         else:
@@ -237,9 +228,10 @@ class Replica:
         self.turn.effects.send(connection, (kind, request_id, clock, [UNSYNCED, *(exceptions or ())], *conflicts))
         self.turn.sync_waiters.add_reply(connection, (kind, request_id, clock, None))
 
-    def _release(self, connection: ConnectionId) -> None:
+    def release_acknowledgements(self, connection: ConnectionId) -> None:
+        """Send those that are being held for a connection."""
         turn = self.turn
-        for reply in self._delayed.pop(connection):
+        for reply in self._delayed.pop(connection, ()):
             if turn.state.disk_failed:
                 kind, request_id, clock, _ = reply
                 turn.effects.send(connection, (kind, request_id, clock, [[WHOLE_GROUP, DiskFailed.code]]))
@@ -251,55 +243,7 @@ class Replica:
     def _release_all(self) -> None:
         self._due_s = math.inf
         for connection in list(self._delayed):
-            self._release(connection)
-
-    def read(self, connection: ConnectionId, message: Message, may_wait: bool = True) -> None:
-        """Answer a group of keys. The caller has checked the table digest."""
-        turn = self.turn
-        _, request_id, clock, _, _, payload = message[:6]
-        self._clock_accepted(clock)
-        if self.local.key_locks.is_active and may_wait and self._is_storing(payload):
-            self.jobs.start(self._read_when_stored(connection, message))
-            return
-        answers: list[Any] = []
-        if not turn.state.clock_safe:
-            answers = [False] * (len(payload) >> 1)
-            turn.effects.send(connection, (READ_REPLY, request_id, turn.clock.last, answers))
-            return
-        if not len(payload) & 1:
-            turn.counters.replica_reads += len(payload) >> 1
-            answer = self._answer
-            answers = [answer(payload[index], payload[index + 1]) for index in range(0, len(payload), 2)]
-            if self.local.key_locks.is_active:
-                self._withhold(payload, answers)
-            if len(answers) > 1:
-                _keep_to_a_frame(answers)
-        reply: Message = (READ_REPLY, request_id, turn.clock.last, answers)
-        if self.catalogue.sequence:
-            reply = (*reply, self.catalogue.sequence)
-            if summary := self.catalogue.recent.summary_for(connection):
-                reply = (*reply, summary)
-        if connection in self._delayed:
-            self._release(connection)
-        turn.effects.send(connection, reply)
-
-    def _read_when_stored(self, connection: ConnectionId, message: Message) -> Job[None]:
-        """Wait until a large transaction on one of the keys is stored, for at most half of the read's timeout."""
-        read = unpack(Read, message)
-        until_s = self.turn.now_s + min(read.remaining_ms, self.settings.longest_timeout_ms) / 1000 / 2
-        while self.turn.now_s < until_s and self._is_storing(read.payload):
-            yield Pause()
-        self.read(connection, message, may_wait=False)
-
-    def _is_storing(self, payload: Sequence[Any]) -> bool:
-        return any(type(key) is bytes and self.local.key_locks.blocks(key, is_read=True) for key in payload[::2])
-
-    def _withhold(self, payload: list[Any], answers: list[Any]) -> None:
-        """Answer "unknown" for the keys of a large transaction until all are readable, here and at the asking node."""
-        key_locks = self.local.key_locks
-        for position, key in enumerate(payload[::2]):
-            if type(key) is bytes and key_locks.is_in_transit(key):
-                answers[position] = False
+            self.release_acknowledgements(connection)
 
     def _merge(
         self,
@@ -460,30 +404,6 @@ class Replica:
                 refused = _add_exception(refused, index, error)
         return refused
 
-    def _answer(self, key: Any, prefix: Any) -> Any:
-        """Return the answer for one key. False means unknown, and True that the coordinator has the same version."""
-        if type(key) is not bytes or not key:
-            return False
-        partition = key_hash(key) >> self.cluster.partition_shift if key[0] else self.checked_partition(key)
-        route = self.cluster.routes.table[partition] or self.cluster.routes.route(partition)
-        if prefix is ONLY_THE_TIME:
-            return time_answer(self.local.store, route, partition, key)
-        if not route.is_owner:
-            hinted = self.local.hints.find(key, self.turn.now_ms)
-            if hinted is not None and packed.is_partial(hinted):
-                return [packed.wire(hinted)]
-            return False if hinted is None else packed.wire(hinted)
-        record = self.local.store.get(partition, key, self.turn.now_ms, False)
-        if not route.complete:
-            return False if record is None else self.local.incomplete_answer(partition, record)
-        if record is not None:
-            if prefix is not None and packed.matches_prefix(record, prefix):
-                return True
-            if prefix is not None and is_large(record):
-                return answer(record, prefix) if is_sketch(prefix) else ASK_WITH_A_SKETCH
-            return packed.wire(record)
-        return absence(self.local.store, partition, key)
-
     def checked_partition(self, key: bytes) -> int:
         """Return the partition of a namespaced key. Raises ``InvalidRequest`` if it does not exist."""
         partition = partition_of_key(key, self.cluster.partition_shift)
@@ -491,7 +411,7 @@ class Replica:
             raise InvalidRequest(f"key {key!r:.80}: no such partition, {partition}")
         return partition
 
-    def _clock_accepted(self, clock: int) -> bool:
+    def accepts_clock(self, clock: int) -> bool:
         """Merge the sender's clock. Return False if it is too far ahead."""
         if self.turn.clock.observe(clock, self.turn.wall_ms):
             return True
@@ -501,22 +421,6 @@ class Replica:
     def _refuse_group(self, connection: ConnectionId, request_id: int, error: type[DynacacheError]) -> None:
         exceptions = [[WHOLE_GROUP, error.code]]
         self.turn.effects.send(connection, (WRITE_ACK, request_id, self.turn.clock.last, exceptions))
-
-
-def _keep_to_a_frame(answers: list[Any]) -> None:
-    """Replace the answers that would overflow a frame by "unknown", so that the coordinator asks another replica."""
-    left_bytes = ANSWERS_LIMIT_BYTES
-    for position, item in enumerate(answers):
-        if type(item) is bytes:
-            size = len(item)
-        elif type(item) is list:
-            size = sum([len(part) for part in item if type(part) is bytes])
-        else:
-            continue
-        if size > left_bytes:
-            answers[position] = False
-        else:
-            left_bytes -= size
 
 
 def _add_exception(refused: Exceptions, index: int, error: DynacacheError) -> list[list[int]]:

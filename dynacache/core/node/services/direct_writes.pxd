@@ -18,7 +18,7 @@ cdef class DirectWrites:
     cdef public object log
     cdef object _reads, _turn, _clock, _key_order, _cluster, _writer, _local, _in_flight, _replica, _record_filter
     cdef object _turn_number, _last_id_before, _counters, _make_reserve, _merge, _partition_of
-    cdef object _hints, _max_skew_ms, _max_age_ms, _digest, _shift, _lateness, _relay, _transactions
+    cdef object _hints, _max_skew_ms, _max_age_ms, _digest, _shift, _lateness, _relay, _transactions, _replica_reads
     cdef dict _lanes, _endings, _groups, _sends, _policies
     cdef tuple _other_work, _unsent
     cdef RelayedRequests _relayed

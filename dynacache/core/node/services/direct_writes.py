@@ -41,6 +41,7 @@ from dynacache.core.coordinator.direct.runs import COST_UNIT_BYTES, Runs
 from dynacache.core.coordinator.direct.updates import Relay, Updates, crowded_keys, is_update
 from dynacache.core.coordinator.dispatch.dispatcher import Dispatcher
 from dynacache.core.coordinator.dispatch.fast_path import SMALL_RECORD_BYTES
+from dynacache.core.coordinator.read.replica_reads import ReplicaReads
 from dynacache.core.coordinator.request.forward import forward_reply, in_frames
 from dynacache.core.coordinator.request.lateness import AGE_SLACK_S
 from dynacache.core.coordinator.request.origin import Origin, Sender
@@ -88,6 +89,7 @@ class DirectWrites:
         reads: DirectReads,
         dispatcher: Dispatcher,
         replica: Replica,
+        replica_reads: ReplicaReads,
         record_filter: RecordFilter,
         transactions: DirectTransactions,
     ) -> None:
@@ -106,6 +108,7 @@ class DirectWrites:
         self._hints = fast_path.writer.local.hints
         self._in_flight = fast_path.writer.in_flight
         self._replica = replica
+        self._replica_reads = replica_reads
         self._record_filter = record_filter
         self._transactions = transactions
         self._unsent = transactions.unsent
@@ -321,7 +324,7 @@ class DirectWrites:
             return False
         if self._hints.total_bytes or not self._are_small(message[READ_PAYLOAD_AT][::2]):
             return False
-        self._replica.read(connection, message)
+        self._replica_reads.read(connection, message)
         return True
 
     def _are_small(self, keys: list[Any]) -> bool:
