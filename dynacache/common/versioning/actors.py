@@ -45,6 +45,11 @@ def process_of(number: int) -> int:
     return number % _VERSIONS_ONLY
 
 
+def writer_changes(incarnation: int, writer: int) -> int:
+    """Return after how many calls of `ActorIssuer.change_writer` a process has a writer number."""
+    return process_of((writer - incarnation) * pow(WRITER_STEP, -1, _VERSIONS_ONLY))
+
+
 def may_write_members(actor: Actor) -> bool:
     """Return whether a clock entry may cover members of a collection. The floor may."""
     return actor[1] < _VERSIONS_ONLY

@@ -19,7 +19,7 @@ from dynacache.types import MissReason
 
 HITS: Final = "all_hits"
 REQUESTS: Final = "other_requests"
-"""These two names are those that the commands of 0.14.0 add up."""
+"""Nodes of 0.14.0 use these two names too."""
 ERRORS: Final = "failures"
 EVICTIONS: Final = "evictions"
 REASONS: Final = tuple(reason.name.lower() for reason in MissReason)

@@ -8,6 +8,7 @@ import attrs
 
 from dynacache.common.formatting import format_duration, format_timestamp
 from dynacache.common.placement.table import MemberTable
+from dynacache.common.versioning.actors import writer_changes
 
 COLUMNS: Final = {
     "node": "node",
@@ -22,6 +23,8 @@ COLUMNS: Final = {
 }
 """The name and the heading of each cell of a row."""
 _INCARNATION_CHARACTERS = 6
+_WRITER_CHANGES_LIMIT = 4_096
+"""A writer that is further from every incarnation than this is taken for that of an exited process."""
 _NEVER_WRITTEN = "never written"
 _NOTHING_KNOWN = ("", _NEVER_WRITTEN, "never or long ago")
 
@@ -175,17 +178,22 @@ def _gone(copy: _Report) -> str:
 
 def _actor_names(table: MemberTable, reports: Mapping[str, _Report]) -> dict[str, str]:
     """Name the actors of all replicas by their nodes. The later ones of a process are numbered, as in ``n1#2``."""
-    nodes = {f"{entry.generation:x}": entry.node_id for entry in table.entries.values()}
     actors = {actor for record in _records(reports) for actor in record.get("context") or ()}
     actors |= {each["dot"].rpartition(":")[0] for record in _records(reports) for each in _siblings(record)}
     names = {}
     counts: Counter[str] = Counter()
     for actor in sorted(actors, key=lambda each: (int(each.partition(".")[2] or 0), each)):
-        incarnation = actor.partition(".")[0]
-        name = nodes.get(incarnation, incarnation[:_INCARNATION_CHARACTERS])
+        name = _process_name(table, actor.partition(".")[0])
         counts[name] += 1
         names[actor] = name if counts[name] == 1 else f"{name}#{counts[name]}"
     return names
+
+
+def _process_name(table: MemberTable, process: str) -> str:
+    """Return the node of a running process, given its incarnation or a later writer number in hexadecimal."""
+    changes = {entry.node_id: writer_changes(entry.generation, int(process, 16)) for entry in table.entries.values()}
+    node = min(changes, key=changes.__getitem__)
+    return node if changes[node] < _WRITER_CHANGES_LIMIT else process[:_INCARNATION_CHARACTERS]
 
 
 def _clock(context: Mapping[str, int], names: Mapping[str, str]) -> str:

@@ -22,7 +22,7 @@ _OPENING: Final = ord("(")
 _DOT: Final = ord(".")
 _COLON: Final = ord(":")
 _FUNCTION: Final = re.compile(rb"(?:^|:)([\w\x80-\xff-]+(?:\.[\w<>\x80-\xff-]+)+\()")
-_TRAILING_ID: Final = re.compile(rb"(.{1,%d}?)[-_./](?:\d[-_./\d]*|[\dA-Fa-f]{8}[-\dA-Fa-f]{8,})" % PREFIX_LIMIT_BYTES)
+_TRAILING_ID: Final = re.compile(rb"((?:.[^-_./]*+)+?)[-_./](?:\d[-_./\d]*+|[\dA-Fa-f]{8}[-\dA-Fa-f]{8,}+)")
 _DJANGO_SCOPE: Final = re.compile(rb":\d+:")
 _DJANGO_FEATURE: Final = re.compile(
     rb"[^:]*:\d+:(?:django\.contrib\.sessions|views\.decorators\.cache|template\.cache)"
@@ -43,7 +43,7 @@ def prefix_of_key(key: bytes, delimiter: bytes) -> bytes:
     if found:
         return (head + prefix)[:PREFIX_LIMIT_BYTES]
     if len(key) <= _WITH_ID_LIMIT_BYTES and (named := _TRAILING_ID.fullmatch(key)):
-        return head + named[1]
+        return (head + named[1])[:PREFIX_LIMIT_BYTES]
     return b""
 
 

@@ -112,6 +112,7 @@ def test_concurrent_versions_have_different_clocks_until_they_meet(command, core
 def test_each_sibling_has_its_clock_entry_but_a_collection_has_no_siblings(command, cores):
     cores.cluster.cut_link("n1", "n2")
     cores.cluster.cut_link("n1", "n3")
+    cores.cluster.nodes["n2"].local.issuer.change_writer()  # as after a lost vote
     for node in ("n1", "n2"):
         write(cores, node, Level.ONE)
         cores.cluster.ask(node, [CALL, b"scores", 48, [[1.0, node.encode()]], Level.ONE], 0.6)
