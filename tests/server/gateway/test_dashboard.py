@@ -1,9 +1,11 @@
 """The dashboard in headless Chromium, against real nodes."""
 
+import re
 import signal
 import socket
 import time
 from collections.abc import Iterator
+from itertools import dropwhile
 
 import pytest
 from selenium.webdriver import Keys
@@ -11,6 +13,9 @@ from selenium.webdriver import Keys
 from dynacache import Client
 from dynacache.cli import main
 from dynacache.cli.bench.load.resp import encode_command
+from dynacache.cli.bench.redis_servers import ask
+from dynacache.cli.demo.cluster import DemoCluster, free_first_port
+from dynacache.cli.demo.state import state_folder
 from tests.acceptance.traffic import traffic
 from tests.processes.nodes import HOST, founding, free_ports, until
 from tests.server.gateway.browser import Browser, chromium
@@ -165,12 +170,17 @@ def test_limits_are_shown_with_their_keys_as_text(page, nodes):
     with Link(port_of(node)) as link:
         meet_limits(link, MARKUP)
         assert "CROSSSLOT" in str(link("EVAL", "return 1", 2, "a", "b"))
+    page.wait_for("#alerts .warning", "4 limits were met", "Colocation needed")
+    assert len(page.texts("#alerts .notice")) == 1
+    page.press("#limits", Keys.ENTER)
     page.wait_for("#alerts .warning", "Collection nearly full", MARKUP, "namespace 7", "split it")
     page.wait_for("#alerts .warning", "Collection full", MARKUP, "1 so far")
     page.wait_for("#alerts .warning", "Script refused", "jobs", "prefetch")
     page.wait_for("#alerts .warning", "Colocation needed", "dynacache namespaces set 7 --colocated")
+    page.wait_for("#alerts code", "dynacache namespaces set 7 --colocated")
+    assert "`" not in page.texts("#alerts")[0]
     page.wait_for("#health", "1 alert")
-    assert len(page.texts("#alerts .notice")) == 4
+    assert len(page.texts("#alerts .notice")) == 5
     assert page.driver.execute_script("return document.querySelector('main img')") is None
 
 
@@ -290,8 +300,13 @@ def test_a_hidden_tab_does_not_poll(page, web):
     )
     time.sleep(3)  # three polling intervals
     assert page.driver.execute_script("return sent") == 0
+    page.driver.execute_script(  # it runs after the page's own listener, and before any answer
+        "document.addEventListener('visibilitychange', () => (window.shown = [health.textContent, board.className]))"
+    )
     page.driver.maximize_window()
     until(lambda: page.driver.execute_script("return sent") >= 2, 60, "polling resumes")
+    assert page.driver.execute_script("return shown") == ["Updating", "stale"]
+    page.wait_for("#board:not(.stale) #ring", "3/3")
 
 
 def test_a_machine_has_one_row_and_one_alert(page, nodes):
@@ -312,7 +327,7 @@ def test_a_machine_has_one_row_and_one_alert(page, nodes):
     assert page.texts("#members th bdi") == ["<u>b", "b0", "b1", "a0", "c0"]
 
 
-def test_zones_local_reads_and_the_history_of_a_restarted_node(page, nodes):
+def test_zones_and_local_reads(page, nodes):
     ports = free_ports(2)
 
     def start(index, *options):
@@ -326,15 +341,70 @@ def test_zones_local_reads_and_the_history_of_a_restarted_node(page, nodes):
     page.wait_for("#local-reads", "off, because these members lack --local-reads: <u>1")
     page.wait_for("#members th", "zone b")
     assert page.texts("#zones li") == ["Zone a", "Zone b"]
+    second.kill()
+    nodes.agree([first, start(1, "--local-reads")])
+    page.wait_for("#local-reads", "Local reads are on.")
+
+
+@pytest.fixture
+def demo(tmp_path, monkeypatch):
+    """The four nodes of the README."""
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
+    assert main(["demo", "up", "--nodes", "4", "--port", str(free_first_port(4))]) == 0
+    yield DemoCluster.find(state_folder()).nodes
+    assert main(["demo", "down"]) == 0
+
+
+@pytest.mark.timeout(400)
+def test_charts_and_lookups_through_a_partition_its_healing_and_a_restart(page, demo):
+    n1, _, n3, _ = demo
+    web = Web(n1.http_port)
+    with Client(n1.address) as cache:
+        key = next(key for key in map(str, range(999)) if "n4" not in cache.owners(key)["owners"])
 
     def missing():
         return [each["missing_nodes"] for each in web("GET", "/api/v1/cluster/history").json["samples"]]
 
-    until(lambda: missing()[-2:] == [0, 0], 60, "both nodes have a history", 0.5)
-    second.kill()
-    nodes.agree([first, start(1, "--local-reads")])
-    page.wait_for("#local-reads", "Local reads are on.")
-    until(lambda: missing()[-1] == 0 and 1 in missing(), 60, "only the earlier history lacks a node", 0.5)
+    def look_up(typed, button):
+        page["#key"].clear()
+        page["#key"].send_keys(typed)
+        page.driver.execute_script("arguments[0].click()", page[button])
+
+    page.driver.get(web.url)
+    page.wait_for("#ring", "4/4")
+    until(lambda: missing()[-1:] == [0], 60, "all nodes have a history", 0.5)
+    earlier_bands = int(any(missing()))  # the nodes did not start at once
+    assert main(["demo", "partition", "n1,n2", "n3,n4"]) == 0
+    page.wait_for("#members tr", "n3", "Down")
+    page.wait_for("#members tr", "n4", "Down")
+    assert ask(n3.redis_port, "SET", key, "only there") == "+OK"
+    for node, fields in ((n1, "abc"), (n3, "de")):
+        for field in fields:
+            assert ask(node.redis_port, "HSET", "cart", field, "1") == ":1"
+    until(lambda: missing()[-2:] == [2, 2], 60, "the other side is missing although it seems dead", 0.5)
+    page.wait_for("#throughput .legend", "Lacks a restarted or unreachable node")
+    last_line = "return [...document.querySelectorAll('#memory .line')].at(-1).getAttribute('class')"
+    assert page.driver.execute_script(last_line) == "line partial"
+    look_up(key, "#read")
+    page.wait_for("#lookup-result .warning", "the owner n3 did not answer")
+
+    assert main(["demo", "heal"]) == 0
+    page.wait_for("#ring", "4/4")
+    until(lambda: len(page.texts("#memory .plot .lacking")) <= earlier_bands, 60, "the other side's history fills in")
+    page.resize(360, 640)
+
+    def hash_is_merged():
+        look_up("cart", "#explain")
+        return sum("hash of 5" in row for row in page.texts("#lookup-result tbody tr")) == 3
+
+    until(hash_is_merged, 60, "each owner has the whole hash", 0.5)
+    assert re.fullmatch(r"(n\d(#\d)?:\d ?)+", page.texts("#lookup-result [data-label='Version vector']")[0])
+    assert 0 < page.driver.execute_script("return document.querySelector('.verdict').getBoundingClientRect().top") < 640
+
+    assert main(["demo", "kill", "n3", "n4"]) == main(["demo", "start", "n3", "n4"]) == 0
+    until(lambda: missing()[-1] == 0, 60, "the restarted nodes have a history", 0.5)
+    earlier = list(dropwhile(lambda count: count == 0, reversed(missing())))
+    assert 0 not in earlier[:-1], "the period of the partition lacks them too"
     page.driver.refresh()
     page.wait_for("#memory .legend", "Lacks a restarted")
     assert all(page.texts(f"#memory .plot {part}") for part in (".lacking", ".partial", ".area"))

@@ -32,6 +32,7 @@ async def _explained(gateway: Gateway, key: bytes, namespace: str) -> Response:
             "key": key_to_json(key),
             "partition": found.partition,
             "owners": found.owners,
+            "unanswered": found.unanswered if reports else [],  # this node always answers, unless it refuses the key
             "verdict": found.verdict,
             "replicas": [dict(zip(COLUMNS, row, strict=True)) for row in found.rows],
             "notes": [*found.notes, found.miss_note],
@@ -45,6 +46,7 @@ _SCHEMA: Final = object_schema(
         "key": KEY.schema,
         "partition": {"type": "integer"},
         "owners": {"type": "array", "items": _TEXT},
+        "unanswered": {"type": "array", "items": _TEXT, "description": "The owners that did not answer."},
         "verdict": _TEXT,
         "replicas": {"type": "array", "items": object_schema(dict.fromkeys(COLUMNS, _TEXT))},
         "notes": {"type": "array", "items": _TEXT},

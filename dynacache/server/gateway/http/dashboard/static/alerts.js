@@ -25,6 +25,8 @@ const ABSENCES = new Map([
 const TROUBLE = ["critical", "warning"];
 
 const names = new Intl.ListFormat("en");
+let areLimitsOpen = false;
+let latest;
 
 /** An alert waits until its condition has lasted, so a node can be in trouble without one. Sizes say nothing of it. */
 function troubledWithoutAlert({ machine_alerts: alerts, members }) {
@@ -42,6 +44,10 @@ export function healthOf(snapshot) {
   return { tone, label: parts.filter(Boolean).join(" · ") };
 }
 
+/** The nodes write commands and settings between backticks. */
+const sentenceOf = (text) =>
+  html("bdi", {}, text.split(/`([^`]+)`/).map((part, index) => (index % 2 ? html("code", {}, part) : part)));
+
 const absenceOf = (alert) =>
   alert.name === "NodeDown" && [...ABSENCES.keys()].find((phrase) => alert.summary.includes(phrase));
 
@@ -54,10 +60,10 @@ function absent(alerts, phrase) {
 
 function description(oldest, alerts) {
   const others = alerts.filter((alert) => alert !== oldest);
-  if (!others.length) return html("bdi", {}, oldest.summary);
+  if (!others.length) return sentenceOf(oldest.summary);
   if (absenceOf(oldest)) return absent(alerts, absenceOf(oldest));
   return [
-    html("bdi", {}, oldest.summary),
+    sentenceOf(oldest.summary),
     html("span", {}, "Also on ",
       others.map((alert, index) => [index > 0 && ", ", html("bdi", { title: alert.summary }, alert.machine)])),
   ];
@@ -74,14 +80,23 @@ function alertNotice(alerts, timestamp) {
       alerts.length > 1 ? plural(alerts.length, "machine") : html("bdi", {}, oldest.machine), ` · for ${age}`));
 }
 
+/** Refusals are remembered for a long time, so several share one notice until it is opened. */
 function limitNotices(limits) {
   const notices = limits.slice(0, LIMITS_SHOWN).map(({ limit, summary }) =>
-    html("p", { class: "notice warning" }, html("strong", {}, LIMIT_TITLES[limit]), html("bdi", {}, summary)));
+    html("p", { class: "notice warning" }, html("strong", {}, LIMIT_TITLES[limit]), sentenceOf(summary)));
   if (limits.length > LIMITS_SHOWN) {
     notices.push(html("p", { class: "notice info" },
       `${limits.length - LIMITS_SHOWN} more like these are listed by `, html("code", {}, "dynacache cluster status")));
   }
-  return notices;
+  if (limits.length < 2) return notices;
+  const titles = [...new Set(limits.map(({ limit }) => LIMIT_TITLES[limit]))];
+  return [
+    html("p", { class: "notice warning" },
+      html("strong", {}, `${limits.length} limits were met`),
+      html("span", {}, titles.join(" · ")),
+      html("button", { id: "limits", "aria-expanded": areLimitsOpen }, "Details")),
+    ...(areLimitsOpen ? notices : []),
+  ];
 }
 
 function troubleNotice(troubled) {
@@ -93,6 +108,7 @@ function troubleNotice(troubled) {
 }
 
 export function showAlerts(snapshot) {
+  latest = snapshot;
   const { machine_alerts: alerts, limits = [], members, timestamp } = snapshot;
   // The notices about limits say what a SizeLimit alert says, and also name the keys.
   const shown = alerts.filter((alert) => alert.name !== "SizeLimit" || !limits.length);
@@ -109,3 +125,9 @@ export function showAlerts(snapshot) {
   }
   render(byId("alerts"), notices.length ? notices : html("p", { class: "notice good" }, "No active alerts"));
 }
+
+byId("alerts").addEventListener("click", ({ target }) => {
+  if (target.id !== "limits") return;
+  areLimitsOpen = !areLimitsOpen;
+  showAlerts(latest);
+});

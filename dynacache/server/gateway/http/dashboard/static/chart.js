@@ -128,6 +128,6 @@ export class Chart {
     const totals = (cursor ?? samples.at(-1))?.totals;
     render(this.legend, series.map(({ name, color, value }) =>
       html("li", {}, html("i", { class: `swatch ${color}` }), name, html("b", {}, format(totals && value(totals))))),
-    bands.length > 0 && html("li", {}, html("i", { class: "swatch lacking" }), "Lacks a restarted or absent node"));
+    bands.length > 0 && html("li", {}, html("i", { class: "swatch lacking" }), "Lacks a restarted or unreachable node"));
   }
 }

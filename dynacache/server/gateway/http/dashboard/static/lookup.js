@@ -78,9 +78,15 @@ async function collection(type, query) {
   ];
 }
 
-function miss(reason) {
+/** A reason is only what the owners that answered know. Another may have a value, as behind a partition. */
+async function miss(reason, query) {
   if (DOUBTS[reason]) return html("p", { class: "notice warning" }, DOUBTS[reason]);
-  return html("p", { class: "verdict" }, `No value: ${reason.replaceAll("_", " ")}`);
+  const { unanswered } = await get(`explain?${query}`);
+  if (!unanswered.length) return html("p", { class: "verdict" }, `No value: ${reason.replaceAll("_", " ")}`);
+  const owners = unanswered.map((node, index) => [index > 0 && ", ", html("bdi", {}, node)]);
+  return html("p", { class: "notice warning" },
+    html("span", {}, `No value was found, but the owner${unanswered.length > 1 ? "s" : ""} `, owners,
+      " did not answer, so the key may have one."));
 }
 
 async function value(key, query) {
@@ -89,7 +95,7 @@ async function value(key, query) {
     entry = await get(`cache?${query}`, exactNumbers);
   } catch (error) {
     if (!error.problem?.reason) throw error;
-    return [heading(key, "miss"), miss(error.problem.reason)];
+    return [heading(key, "miss"), await miss(error.problem.reason, query)];
   }
   return [
     heading(key, "hit"),
@@ -114,6 +120,7 @@ async function lookUp(view) {
   if (turn !== latest) return;
   result.ariaBusy = false;
   render(result, content);
+  byId("lookup").scrollIntoView({ block: "nearest" });
 }
 
 export function explainKey(key, namespace) {

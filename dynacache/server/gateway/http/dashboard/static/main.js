@@ -6,7 +6,7 @@ import { badge, byId, html, render } from "./dom.js";
 import { clock, sentence } from "./format.js";
 import { showHotKeys } from "./hot.js";
 import { isUncounted, showNodes } from "./nodes.js";
-import { drawTrends, fillGap, hasGap, showTotals } from "./trends.js";
+import { drawTrends, mergeHistory, showTotals, wantsHistory } from "./trends.js";
 
 const INTERVAL_MS = 1000;
 const NO_TOTALS = { latency_ms: {} };
@@ -72,9 +72,8 @@ async function poll() {
   if (isPolling || document.hidden || !signIn.hidden) return;
   isPolling = true;
   try {
-    const snapshot = await get("cluster");
-    if (hasGap()) await get("cluster/history").then(fillGap, () => {});
-    showCluster(snapshot);
+    showCluster(await get("cluster"));
+    if (wantsHistory()) await get("cluster/history").then(mergeHistory, () => {});
   } catch (error) {
     if (!(error instanceof ApiError)) throw error;
     const rejection = rejectionOf(error);
@@ -102,5 +101,11 @@ theme.addEventListener("change", () => {
   localStorage.setItem(THEME, theme.value);
 });
 
-document.addEventListener("visibilitychange", poll);
+document.addEventListener("visibilitychange", () => {
+  if (!document.hidden && updated && outage.hidden && signIn.hidden && Date.now() - updated > 2 * INTERVAL_MS) {
+    board.classList.add("stale");
+    showHealth({ tone: "info", label: "Updating" });
+  }
+  poll();
+});
 poll();

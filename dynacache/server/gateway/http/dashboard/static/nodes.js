@@ -15,8 +15,8 @@ export const hasMetricsOff = (member) => Boolean(member.error?.includes("observa
 
 const isUp = (member) => member.metrics !== null || hasMetricsOff(member);
 
-/** Whether the totals lack a member that may be serving requests. */
-export const isUncounted = (member) => !isUp(member) && !["dead", "left"].includes(member.state);
+/** Whether the totals lack a member that may be serving requests. One that seems dead may be behind a partition. */
+export const isUncounted = (member) => !isUp(member) && member.state !== "left";
 
 const sum = (members, field) => members.reduce((total, member) => total + (member[field] ?? 0), 0);
 const rank = (state) => WORST_FIRST.indexOf(state.tone);

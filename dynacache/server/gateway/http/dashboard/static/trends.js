@@ -6,6 +6,7 @@ import { bytes, compact, count, duration, milliseconds, perSecond, percent, rate
 
 const HISTORY_MS = 15 * 60 * 1000;
 const GAP_MS = 4000;
+const RECORDED_MS = 8000;
 const SHORTER_SPANS_MS = [10, 20, 30, 60, 120, 180, 240, 360, 480, 600].map((seconds) => 1000 * seconds);
 
 const CARDS = {
@@ -59,7 +60,10 @@ const CARDS = {
   },
 };
 
-const history = [];
+let history = [];
+let isHistoryDue = false;
+/** When the nodes will have recorded all of the last period in which the page lacked one of them. */
+let completeAt = Infinity;
 
 const cards = Object.entries(CARDS).map(([id, card]) => ({
   card,
@@ -76,21 +80,35 @@ export function drawTrends() {
   for (const { chart } of cards) chart.show(history, Date.now(), spanMs);
 }
 
-/** Whether the page has not been watching: it has just opened, was hidden, or could not reach its node. */
-export const hasGap = () => !history.length || Date.now() - history.at(-1).time > GAP_MS;
+/**
+ * Whether the nodes may know more than this page. It has just opened, was hidden or could not reach its node, or the
+ * nodes that it lacked for a while are back.
+ */
+export const wantsHistory = () => isHistoryDue;
 
-export function fillGap(past) {
-  const [since, aheadMs] = [history.at(-1)?.time ?? 0, Date.now() - Date.parse(past.timestamp)];
-  const gapMs = GAP_MS + 1000 * past.interval_s;
+/** Add what the nodes remember wherever the page has no totals, or only partial ones. */
+export function mergeHistory(past) {
+  const aheadMs = Date.now() - Date.parse(past.timestamp);
+  const intervalMs = 1000 * past.interval_s;
+  const gapMs = GAP_MS + intervalMs;
   for (const { timestamp, totals, missing_nodes: missing } of past.samples) {
-    const time = Date.parse(timestamp) + aheadMs;
-    if (time > since) history.push({ time, totals, gapMs, isPartial: missing > 0 });
+    const sample = { time: Date.parse(timestamp) + aheadMs, totals, gapMs, isPartial: missing > 0 };
+    if (!sample.isPartial) history = history.filter((each) => !each.isPartial || !isWithin(each, sample, intervalMs));
+    if (!history.some((each) => isWithin(each, sample, intervalMs / 2))) history.push(sample);
   }
+  history.sort((one, other) => one.time - other.time);
+  isHistoryDue = false;
 }
 
-/** `isPartial`: the totals lack a node that is running. */
+const isWithin = (one, other, ms) => Math.abs(one.time - other.time) <= ms;
+
+/** `isPartial`: the totals lack a node that may be running. */
 export function showTotals(totals, isPartial) {
-  history.push({ time: Date.now(), totals, gapMs: GAP_MS, isPartial });
+  const time = Date.now();
+  if (!history.length || time - history.at(-1).time > GAP_MS) isHistoryDue = true;
+  if (isPartial) completeAt = time + RECORDED_MS;
+  if (time >= completeAt) [isHistoryDue, completeAt] = [true, Infinity];
+  history.push({ time, totals, gapMs: GAP_MS, isPartial });
   while (history[0].time < Date.now() - HISTORY_MS) history.shift();
   for (const { card, headline, details } of cards) {
     const [figure, caption] = card.headline(totals);
