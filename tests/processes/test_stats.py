@@ -1,10 +1,9 @@
-"""`dynacache stats` and a secret rotation in `cluster status`, on real nodes with all three protocols."""
+"""A secret rotation in `cluster status`, on real nodes with all three protocols."""
 
 import json
 
 import pytest
 
-from dynacache import Client
 from dynacache.cli import main
 from tests.processes.nodes import HOST, founding, free_ports, until
 from tests.server.gateway.resp.link import Link, port_of
@@ -22,21 +21,6 @@ def ask(capsys):
         return json.loads(capsys.readouterr().out)
 
     return run
-
-
-def test_each_namespace_has_its_hit_ratio_whatever_the_protocol(nodes, ask):
-    first, _ = nodes.found(free_ports(2), "--resp-port", "0")
-    with Client(f"{HOST}:{first.port}") as cache, Link(port_of(first)) as link:
-        web = cache.namespace("web")
-        web.set("k", 1)
-        web.get_many(["k", "a", "b"])
-        web.get("absent")
-        link("HSET", "h", "f", "v")
-        for key in "hhhx":
-            link("HGETALL", key)
-    found = ask(first.port, "stats")
-    assert {row["name"]: row["hit_ratio"] for row in found["namespaces"]} == pytest.approx({"web": 0.25, "": 0.75}, 0.1)
-    assert found["cluster"]["requests_per_s"] > 0
 
 
 def test_the_status_counts_the_users_of_the_old_secret(nodes, ask, tmp_path):

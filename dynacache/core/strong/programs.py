@@ -7,7 +7,7 @@ import attrs
 
 from dynacache.common.events import ConnectionId, Message
 from dynacache.common.namespaces.settings import NamespaceSettings
-from dynacache.common.wire.messages import RESULT
+from dynacache.common.wire.messages import GET, RESULT
 from dynacache.common.wire.requests import KEY_AT
 from dynacache.core.coordinator.request.parse import Request
 from dynacache.core.coordinator.transaction.programs import Program, Scope
@@ -31,7 +31,7 @@ class ProgramOperation(Operation):
     namespace: NamespaceSettings
     parse: Callable[[Message], Request]
 
-    def apply(self, state: State) -> tuple[Scope, Any]:
+    def apply(self, state: State) -> tuple["_Register", Any]:
         """Return the attempt with its result."""
         scope = _Register(self, state)
         result = scope.interpret()
@@ -46,6 +46,8 @@ class ProgramOperation(Operation):
             scope, outcome = result
             scope.publish()
             scope.count_refusals()
+            for read, reply in scope.reads:
+                read.count(reply)
             self.group.turn.effects.send(self.connection, (RESULT, self.rid, outcome))
 
 
@@ -55,15 +57,19 @@ class _Register(Scope):
         self.operation = operation
         self.loaded = state
         self.state = attrs.evolve(state)
+        self.reads: list[tuple[KeyOperation, Message]] = []
 
     def run_on_key(self, request: Message) -> Message:
         outer = self.operation
         self._require_declared(request[KEY_AT])
         parsed = outer.parse(request)
         parsed.operation_id = None
-        operation: Operation = KeyOperation(outer.group, outer.connection, parsed.rid, parsed, outer.namespace)
+        step = KeyOperation(outer.group, outer.connection, parsed.rid, parsed, outer.namespace)
+        operation: Operation = step
         operation.is_read = False
         reply: Message = operation.apply(self.state)
+        if parsed.operation == GET:
+            self.reads.append((step, reply))
         return reply
 
     def version_of(self, key: bytes) -> bytes:
@@ -72,6 +78,7 @@ class _Register(Scope):
 
     def forget_writes(self) -> None:
         self.state = attrs.evolve(self.loaded)
+        self.reads.clear()
 
     def _require_declared(self, key: Any) -> None:
         if key != self.program.keys[0]:

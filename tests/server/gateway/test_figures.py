@@ -15,8 +15,7 @@ from dynacache.common.wire.messages import PING
 from dynacache.errors import WrongType
 from tests.processes.nodes import HOST, free_ports, until
 from tests.server.gateway.resp.link import NIL, Link, error_of, port_of
-from tests.server.gateway.test_monitoring import metric
-from tests.server.gateway.web import Web
+from tests.server.gateway.web import Web, metric
 
 pytestmark = [pytest.mark.slow, pytest.mark.processes]
 

@@ -7,7 +7,6 @@ import signal
 import time
 
 import pytest
-from prometheus_client.parser import text_string_to_metric_families
 
 from dynacache import Client
 from dynacache.cli import main
@@ -17,25 +16,13 @@ from dynacache.errors import OutOfMemory
 from dynacache.types import Level
 from tests.messages import set_message
 from tests.processes.nodes import HOST, ROOT, founding, free_ports, until
-from tests.server.gateway.web import Web
+from tests.server.gateway.web import Web, families, metric
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 
 
 def settings(*pairs):
     return [word for pair in pairs for word in ("--set", pair)]
-
-
-def families(process):
-    return list(text_string_to_metric_families(Web.of(process)("GET", "/metrics").body.decode()))
-
-
-def metric(process, name, **labels):
-    """Add up the samples that have these labels."""
-    samples = [sample for family in families(process) for sample in family.samples]
-    found = [each for each in samples if each.name == f"dynacache_{name}" and labels.items() <= each.labels.items()]
-    assert found, name
-    return sum(each.value for each in found)
 
 
 @pytest.fixture

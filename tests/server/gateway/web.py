@@ -8,6 +8,7 @@ from email.message import Message
 from typing import Any
 
 import attrs
+from prometheus_client.parser import text_string_to_metric_families
 
 from tests.processes.nodes import HOST, Process, until
 
@@ -47,3 +48,15 @@ class Web:
             connection.request(method, path, data, {**self.headers, **(headers or {})})
             response = connection.getresponse()
             return Reply(response.status, response.headers, response.read())
+
+
+def families(process):
+    return list(text_string_to_metric_families(Web.of(process)("GET", "/metrics").body.decode()))
+
+
+def metric(process, name, **labels):
+    """Add up the samples that have these labels."""
+    samples = [sample for family in families(process) for sample in family.samples]
+    found = [each for each in samples if each.name == f"dynacache_{name}" and labels.items() <= each.labels.items()]
+    assert found, name
+    return sum(each.value for each in found)

@@ -13,7 +13,7 @@ then discarded, and runs again after the read. ``transaction.py`` has that loop.
 
 from collections.abc import Callable, Collection
 from functools import partial
-from typing import Any
+from typing import Any, Final
 
 from dynacache.common.datatypes.members import NotYet
 from dynacache.common.events import ConnectionId, Message
@@ -34,8 +34,9 @@ from dynacache.core.coordinator.transaction.combined_writes import Combining, ca
 from dynacache.core.coordinator.transaction.context import TransactionContext
 from dynacache.core.coordinator.transaction.key_listing import stored_page, with_changes
 from dynacache.core.coordinator.transaction.programs import KeyPage, KeyQuery, Program, Scope
-from dynacache.core.coordinator.transaction.reads import is_read, reply_to
+from dynacache.core.coordinator.transaction.reads import is_read, miss_reason, reply_to
 from dynacache.core.coordinator.transaction.transaction import Interrupted
+from dynacache.core.runtime.turn import Turn
 from dynacache.errors import (
     CrossPartition,
     InvalidRequest,
@@ -44,7 +45,27 @@ from dynacache.errors import (
     RequestError,
     TransactionTooLarge,
 )
-from dynacache.types import Level
+from dynacache.types import Level, MissReason
+
+Outcome = tuple[bytes, MissReason | None]
+"""The key of a read, and the reason if it has missed."""
+
+MISSED_IN_TRANSACTION: Final = "had no value in a transaction"
+"""The coordinator's answer, as ``explain`` shows it."""
+_COUNTED_AT_ONCE: Final = 1_024
+
+
+def _count(turn: Turn, level: int, outcomes: list[Outcome], start: int = 0) -> None:
+    """Count hits and misses. Those of a large transaction take several turns."""
+    end = start + _COUNTED_AT_ONCE
+    answers = {turn.node_id: MISSED_IN_TRANSACTION}
+    for key, reason in outcomes[start:end]:
+        if reason is None:
+            turn.count_hit(key)
+        else:
+            turn.count_miss(key, level, reason, answers)
+    if end < len(outcomes):
+        turn.call_at(turn.now_s, partial(_count, turn, level, outcomes, end))
 
 
 class Steps(Combining):
@@ -55,8 +76,8 @@ class Steps(Combining):
     slices = 0
     packs_listings = True
     """Whether the collection members in a reply (a ``Listing``) are encoded at once."""
-    hits = 0
-    misses = 0
+    outcomes: list[Outcome]
+    """Those of this attempt's reads. Only the last attempt's are counted."""
     counted: dict[bytes, int]
     """The HyperLogLogs that this attempt has counted. For ``WATCH``, the first count after a change is a write."""
     has_read_alone = False
@@ -70,8 +91,7 @@ class Steps(Combining):
         self.events = []
         self.counted = {}
         self.slices = 0
-        self.hits = 0
-        self.misses = 0
+        self.outcomes = []
         self.has_read_alone = False
         self.has_overwritten = False
         self.stamp()
@@ -93,8 +113,7 @@ class Steps(Combining):
             reply = reply_to(update, context.operations, self.packs_listings)
             context.watches.note_read(update, self.counted, context.operations)
             if not request.flags & FLAG_UNCOUNTED:
-                self.hits += update.found
-                self.misses += not update.found
+                self.outcomes.append((request.key, None if update.found else miss_reason(update, context.operations)))
             return reply, True
         if request.operation not in MERGING:
             self.has_overwritten = True
@@ -134,11 +153,10 @@ class Steps(Combining):
     def conclude(self, payload: list[bytes], reply: Message, callback: Callable[[], None] | None) -> None:
         """Count the reads, replicate the stored writes, and answer."""
         context = self.context
-        counters = context.turn.counters
         context.watches.count(self.counted)
-        counters.hits += self.hits
-        counters.misses += self.misses
-        counters.reads += self.hits + self.misses
+        if self.outcomes:
+            context.turn.counters.reads += len(self.outcomes)
+            _count(context.turn, self.level, self.outcomes)
         answer = self.connection, reply
         if callback is not None:
             kind, _, *fields = reply

@@ -17,9 +17,7 @@ from dynacache.common.wire.messages import (
     FLAG_PRECAUTION,
     FLAG_UNCOUNTED,
     GET,
-    MISS,
 )
-from dynacache.common.wire.positions import MISS_REASON_AT
 from dynacache.core.coordinator.request.parse import Request
 from dynacache.core.coordinator.transaction.batches import Steps
 from dynacache.core.coordinator.transaction.context import TransactionContext
@@ -76,13 +74,8 @@ class FollowingRead(Steps):
         return record is None or len(record) <= SMALL_BYTES
 
     def conclude(self, payload: list[bytes], reply: Message, callback: Callable[[], None] | None) -> None:
-        turn = self.context.turn
         if self._request.operation == GET:  # the dispatcher has counted it
-            turn.counters.reads -= self.hits + self.misses
-        if self.misses and reply[0] == MISS:
-            own = self.context.cluster.node_id
-            reason = reply[MISS_REASON_AT]
-            turn.misses.fresh.append((self.key, turn.now_ms, self._request.level, reason, own, {own: "had no value"}))
+            self.context.turn.counters.reads -= len(self.outcomes)
         super().conclude(payload, reply, callback)
 
     def abandoned(self, error: DynacacheError) -> None:

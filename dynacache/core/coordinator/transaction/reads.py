@@ -7,7 +7,7 @@ from dynacache.common.datatypes.operations import OPERATIONS, TYPE_NAMES
 from dynacache.common.datatypes.reading import View
 from dynacache.common.events import Message
 from dynacache.common.versioning.hybrid_clock import milliseconds
-from dynacache.common.versioning.kernel import EXPIRED, SLIDING
+from dynacache.common.versioning.kernel import SLIDING
 from dynacache.common.versioning.records.packed import is_partial
 from dynacache.common.wire.messages import (
     CALL,
@@ -22,7 +22,7 @@ from dynacache.common.wire.messages import (
 )
 from dynacache.common.wire.metadata import META_SIBLINGS
 from dynacache.core.coordinator.read.ranges import part_reply
-from dynacache.core.coordinator.read.reply import metadata_of
+from dynacache.core.coordinator.read.reply import metadata_of, tombstone_reason
 from dynacache.core.coordinator.request.parse import Request
 from dynacache.core.coordinator.transaction.operations import Operations
 from dynacache.core.coordinator.transaction.update import Update
@@ -52,7 +52,7 @@ def reply_to(update: Update, operations: Operations, packs: bool) -> Message:
             pass
         return RESULT, request.rid, result
     if record is None or view is None:
-        return MISS, request.rid, operations.local.gone_reason(update.partition, request.key, evicted=0)
+        return MISS, request.rid, miss_reason(update, operations)
     metadata = {}
     if request.flags & FLAG_METADATA:
         metadata = metadata_of(record, view, request.key, turn.now_ms, operations.local.sorted_views)
@@ -60,8 +60,18 @@ def reply_to(update: Update, operations: Operations, packs: bool) -> Message:
         metadata[META_SIBLINGS] = [
             [each.flags & PAYLOAD_FLAGS, each.payload, milliseconds(each.time)] for each in view.siblings
         ]
-    reply = _value(request, view)
+    reply = _value(request, view) if view.found else (MISS, request.rid, miss_reason(update, operations))
     return (*reply, metadata) if metadata else reply
+
+
+def miss_reason(update: Update, operations: Operations) -> MissReason:
+    """Return why a read has found nothing in its working copy."""
+    key = update.request.key
+    if update.record is None or update.view is None:
+        return operations.local.gone_reason(update.partition, key, update.evicted)
+    if update.view.tombstone:
+        return tombstone_reason(operations.local.store, update.partition, key, update.view)
+    return MissReason.EXPIRED
 
 
 def _inspect(request: Request, record: bytes | None, operations: Operations) -> object:
@@ -76,9 +86,6 @@ def _inspect(request: Request, record: bytes | None, operations: Operations) -> 
 
 
 def _value(request: Request, view: View) -> Message:
-    if not view.found:
-        reason = MissReason.DELETED if view.tombstone and not view.flags & EXPIRED else MissReason.EXPIRED
-        return MISS, request.rid, reason
     if view.collection and not request.flags & (FLAG_NO_PAYLOAD | FLAG_METADATA):
         kind = TYPE_NAMES[view.collection].replace("_", " ")
         raise WrongType(f"the key holds a {kind}; read it with that type's operations")
