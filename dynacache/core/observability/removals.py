@@ -19,7 +19,6 @@ REPORTED_LIMIT: Final = 200
 KEYS_LIMIT: Final = 2_048
 """The keys whose cause is remembered. Also those that are examined between two ticks before sampling begins."""
 SCOPES: Final = {FLUSH: "flush", ALL_TAGS: "all tags", PATTERN: "pattern", TAG: "tag"}
-"""The kinds of marker, the widest first."""
 
 _REMOVED: Final = "removed"
 
