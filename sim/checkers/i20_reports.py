@@ -1,8 +1,9 @@
 """I20: the miss and hot-key reports of each process are accurate within the errors that they state.
 
-Misses are exact by reason, and clients received each, unless the answer was lost. A prefix's row counts no miss that
-the prefix did not have, and lacks at most its error. A hot key's guaranteed count was really read. Where a node samples
-every request, the bounds of the Space-Saving algorithm hold. ``world.counts`` records what really happened.
+Misses are exact by reason, and clients received each, unless the answer was lost or that of a transaction. A prefix's
+row counts no miss that the prefix did not have, and lacks at most its error. A hot key's guaranteed count was really
+read. Where a node samples every request, the bounds of the Space-Saving algorithm hold. ``world.counts`` records what
+really happened.
 """
 
 from collections import Counter
@@ -34,7 +35,7 @@ def _unheard(evidence: Evidence) -> Iterator[str]:
     counted: Counter[int] = Counter()
     for report in evidence.reports:
         counted.update(_numbered(report.misses["by_reason"]))
-    beyond = 0
+    beyond = -sum(report.missed_in_transactions for report in evidence.reports)
     for name, reason in _REASONS.items():
         heard = evidence.misses_heard.get(reason, 0)
         beyond += counted[reason] - heard

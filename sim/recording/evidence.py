@@ -219,6 +219,8 @@ class NodeReport:
     """The period that ``read`` covers."""
     abandoned: int = 0
     """Forwarded requests whose answer it did not wait for, but asked another node."""
+    missed_in_transactions: int = 0
+    """Misses that clients cannot tell from the result of their transaction."""
 
 
 @attrs.frozen

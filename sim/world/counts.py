@@ -12,6 +12,7 @@ from dynacache.common.datatypes.operations import OPERATIONS
 from dynacache.common.events import Message
 from dynacache.common.namespaces.names import without_factor
 from dynacache.common.wire.messages import CALL, GET
+from dynacache.core.coordinator.transaction.batches import MISSED_IN_TRANSACTION
 from dynacache.core.node import Node
 from dynacache.core.runtime.misses import Miss
 
@@ -33,6 +34,7 @@ class Counts:
     missed: Counter[tuple[bytes, int]] = attrs.field(factory=Counter)
     """By key and reason."""
     read: Counter[bytes] = attrs.field(factory=Counter)
+    missed_in_transactions: int = 0
     reads: int = 0
     requests: int = 0
     window_s: float = 0.0
@@ -48,6 +50,8 @@ class Counts:
     def add_misses(self, misses: list[Miss]) -> None:
         """Count a turn's misses."""
         self.missed.update((without_factor(miss[0]), miss[3]) for miss in misses)
+        in_transaction = {self.node.turn.node_id: MISSED_IN_TRANSACTION}
+        self.missed_in_transactions += sum(answers == in_transaction for *_, answers in misses)
 
     def halve(self) -> None:
         """Halve the read counts."""
@@ -71,6 +75,7 @@ class Counts:
             requests=self.requests,
             window_s=self.window_s + node.turn.now_s - self.halved_s,
             abandoned=node.forwarder.abandoned,
+            missed_in_transactions=self.missed_in_transactions,
         )
 
 
