@@ -95,12 +95,19 @@ class Follower:
         if self.source.pattern is not None:
             changed = set(filter(compile_pattern(self.source.pattern), changed))
         for database in self._open_databases() if changed or changes.has_flush else ():
-            keys = list(changed.union(database.imported, database.left_out) if changes.has_flush else changed)
+            keys = list(changed | self._all_keys(database) if changes.has_flush else changed)
             for start in range(0, len(keys), PAGE_COUNT):
                 report(len(keys) - start + self._feed.backlog)
                 self._copy_keys(database, keys[start : start + PAGE_COUNT])
         self._current_s = began_s
         report(self._feed.backlog)
+
+    def _all_keys(self, database: _Database) -> set[bytes]:
+        """Return the keys that a flush may have removed, and those that Redis has now.
+
+        A replica that resynchronizes announces a flush, and then loads its primary's keys without naming them.
+        """
+        return database.imported.union(database.left_out, *self.source.pages(database.server))
 
     def _open_databases(self) -> Iterable[_Database]:
         for number in self.source.databases(self._server):

@@ -4,6 +4,7 @@ import contextlib
 import json
 import os
 import shutil
+import signal
 import socket
 import subprocess
 import threading
@@ -343,6 +344,34 @@ def test_a_follower_keeps_to_its_pattern_and_stops_when_it_may_have_missed_a_cha
     assert follower.returncode == 4
     assert "stopped following, so the copy may lack changes" in error
     assert cache.get("b:1") is None
+
+
+def test_a_follower_of_a_replica_copies_the_keys_of_a_full_resynchronization(
+    clusters, redis_port, redis_server_path, tmp_path
+):
+    cache, url = clusters[1].cache, f"redis://:p%40ss@{HOST}:{redis_port}"
+    empty(clusters[1])
+    (port,) = free_ports(1)
+    options = ["--bind", HOST, "--port", str(port), "--save", "", "--repl-diskless-sync-delay", "0"]
+    with (
+        running([redis_server_path, *options], tmp_path / "primary.log", cwd=tmp_path),
+        redis.Redis(HOST, port) as primary,
+        redis.Redis.from_url(url) as replica,
+    ):
+        until(lambda: listens(port), 30, "the primary listens")
+        primary.mset({"new": 1, "moved": 2})
+        primary.move("moved", 5)
+        replica.set("old", 1)
+        with following(url, clusters[1]) as follower:
+            follower.send_signal(signal.SIGSTOP)  # or Redis may answer it with LOADING
+            replica.replicaof(HOST, port)
+            until(lambda: replica.info()["master_link_status"] == "up", 30, "the replica has loaded the keys")
+            follower.send_signal(signal.SIGCONT)
+            follower.terminate()
+            follower.communicate(timeout=60)
+    assert follower.returncode == 0
+    assert cache.get_many(["old", "new"]) == {"new": b"1"}
+    assert cache.namespace("5").get("moved") == b"2"
 
 
 def test_import_treats_every_spelling_of_a_url_alike(command, clusters, redis_port, tmp_path, monkeypatch):
