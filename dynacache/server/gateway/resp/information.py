@@ -8,7 +8,7 @@
 - ``keyspace_hits`` and ``keyspace_misses`` count the reads of any protocol at the node that coordinates them. Of the
   writes, only ``GETEX`` counts. ``evicted_keys`` and ``expired_keys`` are counted at each replica.
 - The byte counters of the network include native clients and other nodes.
-- ``commandstats`` has only the calls, including refused ones. A subcommand counts as its command.
+- ``commandstats`` counts calls, including refused ones. A subcommand counts as its command. Its times are always 0.
 
 Fields about Redis's allocator, latency, RDB files and replication offsets are absent.
 """
@@ -35,6 +35,8 @@ from dynacache.server.server import Server
 Fields = dict[str, object]
 
 _DAY_S: Final = 86_400
+_NO_TIMES: Final = "usec=0,usec_per_call=0.00"
+"""Commands are not timed by name. Without these fields, redis_exporter drops the calls and Datadog's check raises."""
 _REDIS_POLICIES: Final = {"noeviction": "noeviction", "s3fifo": "allkeys-lru"}
 """The others are ``allkeys-`` and their name. None is ``volatile-``, because each can evict a key without a TTL."""
 
@@ -101,7 +103,7 @@ class Information:
             "Stats": self._traffic() | self._activity(namespace) | self._tracking(),
             "Replication": {"role": "master", "connected_slaves": 0},
             "CPU": {"used_cpu_sys": f"{times.system:.6f}", "used_cpu_user": f"{times.user:.6f}"},
-            "Commandstats": {f"cmdstat_{name}": f"calls={count}" for name, count in calls.items()},
+            "Commandstats": {f"cmdstat_{name}": f"calls={count},{_NO_TIMES}" for name, count in calls.items()},
             "Cluster": {"cluster_enabled": 0},
         }
 
