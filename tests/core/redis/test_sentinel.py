@@ -65,6 +65,7 @@ def test_all_sentinels_agree_and_pass_over_a_node_that_leaves(cluster, links):
     assert (master[b"name"], master[b"ip"], master[b"num-other-sentinels"]) == (b"mymaster", first, b"2")
     assert sorted(row[3] for row in links["n1"]("SENTINEL SENTINELS any")) == [b"n2", b"n3"]
     assert links["n1"]("SENTINEL REPLICAS any") == []
+    assert links["n1"]("SENTINEL CKQUORUM any")[1].startswith("OK 3 usable Sentinels")
     links[first.decode()].host.is_leaving = True
     announce(cluster, links)
     ((second, _),) = {tuple(link(ASK)) for link in links.values()}

@@ -77,6 +77,11 @@ def _sentinels(client: Client, _: bytes) -> list[_Fields]:
     return [view.fields(node, node.encode(), b"sentinel") for node in view.others]
 
 
+@command("SENTINEL|CKQUORUM", 3)
+def _check_quorum(client: Client, _: bytes) -> str:
+    return f"OK {len(_view(client).candidates)} usable Sentinels. This node reaches a majority of the cluster"
+
+
 @command(" ".join(f"SENTINEL|{name}" for name in _ADMINISTRATION.split()), -2, note="Refused.")
 def _administer(*_: object) -> Reply:
     raise CommandError(
