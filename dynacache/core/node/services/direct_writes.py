@@ -438,6 +438,7 @@ class DirectWrites:
         self._began_s = now_s
         self._last_id_before = self._in_flight.last_id
         self._turn.effects = self.effects
+        self._turn.reply_bytes = 0
         self._sends = self.effects.sends
         self._other_work = (self.effects.others, self.effects.shared, self._local.long_clocks)
         self._until_s = self._takes_writes_until_s(now_s)

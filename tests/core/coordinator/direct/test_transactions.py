@@ -82,3 +82,11 @@ def test_waiting_transactions_use_up_the_credit():
     requests = [[SET, rid, key, 1, b"v", 0, 0, 0, 0, int(WriteCondition.IF_ABSENT)] for rid, key in enumerate(keys)]
     assert not cluster.offer("n1", CLIENT, requests, room=DIRECT_CREDIT)
     assert cluster.nodes["n1"].direct_writes.unanswered_cost() == len(keys)
+
+
+def test_a_creation_is_not_refused_for_the_replies_of_the_last_turn():
+    cluster, key = cluster_with_key()
+    first = cluster.nodes["n1"]
+    first.turn.reply_bytes = first.config.coordination.turn_reply_limit_bytes + 1
+    reply = cluster.ask("n1", [INCREMENT, key, 5], 1e-4)
+    assert (reply[0], reply[2]) == (NUMBER, 5)
