@@ -11,6 +11,7 @@ cdef class Updates:
     cdef Additions _additions
     cdef dict _plans
     cdef bint has_begun
+    cdef set created
 
     @cython.locals(update=RoutedUpdate, is_taken=bint)
     cdef list take(self, connection, list messages, hops, origin, covers, relay)

@@ -51,6 +51,8 @@ class Updates:
 
     has_begun: bool
     """`take` has begun a transaction. Its caller resets this."""
+    created: set[bytes]
+    """The keys whose creation `take` has begun. Its caller empties this when it sends their reads."""
 
     def __init__(self, fast_path: FastPath, coalescer: Coalescer, additions: Additions) -> None:
         self._fast_path = fast_path
@@ -62,6 +64,7 @@ class Updates:
         self._forwarder = fast_path.router.forwarder
         self._plans: dict[tuple[object, ...], UpdatePlan] = {}
         self.has_begun = False
+        self.created = set()
 
     def take(
         self,
@@ -93,9 +96,11 @@ class Updates:
         return left
 
     def _begin_transaction(self, update: RoutedUpdate, origin: Origin | None) -> bool:
-        """Return False for an addition to an existing key, which a turn can combine with others."""
-        if update.plan.check and not self._additions.is_absent(update):
-            return False
+        """Return False for an addition to a key that exists or is being created. A turn can combine it with others."""
+        if update.plan.check:
+            if update.key in self.created or not self._additions.is_absent(update):
+                return False
+            self.created.add(update.key)
         try:
             request = update.request()
         except DynacacheError:

@@ -476,6 +476,7 @@ class DirectWrites:
         self.flights.depart()
         if any(self._unsent):
             self._transactions.send()
+        self._updates.created.clear()
 
     def take_sends(self) -> dict[ConnectionId, list[Message]] | None:
         """Return the messages to send now, if there are any. Near caches and key events get their news with them."""

@@ -90,3 +90,17 @@ def test_a_creation_is_not_refused_for_the_replies_of_the_last_turn():
     first.turn.reply_bytes = first.config.coordination.turn_reply_limit_bytes + 1
     reply = cluster.ask("n1", [INCREMENT, key, 5], 1e-4)
     assert (reply[0], reply[2]) == (NUMBER, 5)
+
+
+def test_one_client_creates_a_key_and_a_turn_combines_the_others():
+    cluster, key = cluster_with_key()
+    writes, now = cluster.nodes["n1"].direct_writes, cluster.instant("n1")
+    request = [INCREMENT, 900, key, 1]
+
+    def is_taken(connection):
+        return not writes.take_updates(connection, [request], None, now.monotonic_s, now.wall_ms)
+
+    assert [is_taken(CLIENT + number) for number in range(3)] == [True, False, False]
+    writes.end_round()
+    assert is_taken(CLIENT + 3)
+    writes.end_call()
