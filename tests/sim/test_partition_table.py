@@ -79,7 +79,7 @@ CALLS = {
         (value, lambda cache, key, **level: cache.append(key, "er", **level), holds("older")),
         (value, compare_and_set, holds("new")),
     ],
-    "The first `touch` of a value or counter": [
+    "`touch` of a value or counter that still has its original TTL": [
         (value, lambda cache, key, **level: cache.touch(key, 600, **level), expires_within(600)),
     ],
     "Invalidation of a tag or pattern, `flush`": [

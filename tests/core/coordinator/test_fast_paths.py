@@ -30,6 +30,7 @@ from dynacache.common.wire.messages import (
 )
 from dynacache.core.coordinator.dispatch.fast_path import FastPath
 from dynacache.core.coordinator.request.forward import Forwarder
+from dynacache.core.coordinator.transaction.coalescing import Coalescer
 from dynacache.core.coordinator.write.quorum import Quorum
 from dynacache.core.coordinator.write.replica import Replica
 from dynacache.core.storage import engine, overwrites
@@ -183,12 +184,11 @@ def history_of_forwards(seed):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
-def test_updates_that_share_a_plan_get_the_same_replies(seed) -> None:
+def test_updates_that_follow_a_forwarded_one_get_the_same_replies(seed) -> None:
     replies, followers = history_of_forwards(seed)
-    with patch.object(fast_paths, "enabled", False):
-        expected, on_the_same_key = history_of_forwards(seed)
-    assert replies == expected
-    assert followers > on_the_same_key
+    with patch.object(Coalescer, "_follow", return_value=False):
+        assert history_of_forwards(seed) == (replies, 0)
+    assert followers > 0
 
 
 def history_of_faults(cluster, seed):

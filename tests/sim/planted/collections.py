@@ -245,7 +245,7 @@ def _at_one(original: Callable[..., None]) -> Callable[..., None]:
 GENERAL_WRITES: Final = (
     Patch(collections, "_create", lambda original: lambda *_: None),
     Patch(collections, "_settled", lambda original: lambda *_: None),
-    Patch(additions, "open_settled", lambda original: lambda *_: None),
+    Patch(additions, "settled", lambda original: lambda *_: None),
 )
 """Sends every write through the code that has the bug."""
 

@@ -7,7 +7,7 @@ writer comes later.
 from collections.abc import Callable
 from typing import Any, Final
 
-from dynacache.common.datatypes import additions, bit_layers, bitmaps, collections, hashes, hyperloglogs, lists
+from dynacache.common.datatypes import bit_layers, bitmaps, collections, hashes, hyperloglogs, lists
 from dynacache.common.versioning.hybrid_clock import timestamp_at
 from tests.sim.planted.bug import Bug, Patch
 from tests.sim.planted.collections import apart
@@ -55,7 +55,7 @@ BUGS = (
     Bug(
         "pushes of one second tie", "I5",
         "an element's position in a list is the second of its push, whoever pushed",
-        (Patch(lists, "pushed", _in_the_same_second), Patch(additions, "pushed", _in_the_same_second)),
+        (Patch(lists, "pushed", _in_the_same_second),),
         lambda: apart([("list.push_right", [b"a"]), ("list.push_right", [b"b"])], [], []),
     ),
     Bug(
