@@ -44,7 +44,8 @@ processes.PORTS = processes.PORTS[_WORKER :: int(os.environ.get("PYTEST_XDIST_WO
 """Workers choose from different ports: one whose node was just killed, or is yet to start, looks free to others."""
 
 _CORE_FOLDERS = (
-    *(f"tests/common/{name}/" for name in ("datatypes", "metadata", "placement", "versioning")),
+    *(f"tests/common/{name}/" for name in ("datatypes", "placement", "versioning")),
+    *(f"tests/core/{name}/" for name in ("datatypes", "metadata", "placement", "versioning")),
     *(f"tests/core/{name}/" for name in ("cluster", "coordinator", "node", "redis", "repair", "storage")),
     "tests/sim/",
 )

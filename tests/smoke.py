@@ -33,9 +33,9 @@ LEFT_OUT = (
     "tests/caching/results/test_annotation_outlines.py",
     "tests/sim/play/test_command.py",
     # They try random inputs through a helper.
-    "tests/common/datatypes/test_collections.py",
-    "tests/common/versioning/collections/test_packed_pages.py",
-    "tests/common/versioning/test_replicas.py",
+    "tests/core/datatypes/test_collections.py",
+    "tests/core/versioning/collections/test_packed_pages.py",
+    "tests/core/versioning/test_replicas.py",
     # They are about Linux, or count its bytecodes.
     "tests/server/test_bytecodes.py",
     "tests/server/test_systemd.py",

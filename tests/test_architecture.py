@@ -223,6 +223,7 @@ BREACHES: list[tuple[Rule, str, str]] = [
     (named_features, STORAGE, "is_new = self.cluster.version >= 3"),
     (folder_order, STORAGE, "from dynacache.core.node import Node"),
     (layer_order, STORAGE, "import dynacache.server.server"),
+    (layer_order, STORAGE, "from dynacache.client import calls"),
     (folder_order, STORAGE, "from dynacache.core.cluster.swim.core import Swim"),
     (folder_order, STORAGE, "from dynacache.core import repair"),
     (layer_order, STORAGE, "from . import engine"),

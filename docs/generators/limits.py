@@ -5,16 +5,13 @@ from collections.abc import Iterator
 
 from docs.generators.text import table
 from dynacache.client import options as client_options
-from dynacache.client.encoding import values
-from dynacache.common.datatypes import bit_chunks, bitmaps, hashes, positions
+from dynacache.common.datatypes import bit_chunks, operations
 from dynacache.common.datatypes.arguments import ITEMS_LIMIT
-from dynacache.common.metadata.namespaces import NAMESPACES_LIMIT
+from dynacache.common.encoding import values
 from dynacache.common.namespaces.names import NAME_LIMIT
 from dynacache.common.namespaces.settings import GROUPS_LIMIT
 from dynacache.common.placement import partitions
 from dynacache.common.placement.table import FACTORS_LIMIT
-from dynacache.common.security.grants import SCOPE_LIMIT_BYTES, SCOPE_LIMIT_COUNT
-from dynacache.common.security.tokens import TOKENS_LIMIT
 from dynacache.common.versioning.attachments import TAG_LIMIT_BYTES, TAGS_LIMIT
 from dynacache.common.versioning.kernel import SIBLING_LIMIT
 from dynacache.common.wire import messages
@@ -27,11 +24,15 @@ from dynacache.core.admission import subscribers
 from dynacache.core.coordinator.push import change_log, channels, key_events
 from dynacache.core.coordinator.read.leases import LEASES_LIMIT
 from dynacache.core.coordinator.request.parse import TTL_LIMIT_MS
+from dynacache.core.datatypes import hashes, positions
+from dynacache.core.metadata.namespaces import NAMESPACES_LIMIT
 from dynacache.core.persistence.core import STALL_S, WINDOW_S
 from dynacache.core.redis.commands import sampling, transactions
 from dynacache.core.redis.lua import budget, scripts, sources
 from dynacache.core.redis.parser import PROTOCOL_LIMIT_BYTES
 from dynacache.core.repair.anti_entropy.sync_times import STALE_SHARE
+from dynacache.core.security.grants import SCOPE_LIMIT_BYTES, SCOPE_LIMIT_COUNT
+from dynacache.core.security.tokens import TOKENS_LIMIT
 from dynacache.core.storage.memory.namespace_usage import TENANTS_LIMIT
 from dynacache.server import capacity
 from dynacache.server.gateway.http.api import arguments, bodies, keys
@@ -93,7 +94,7 @@ def collection_limits() -> Iterator[str]:
         "What repeated fields add to one read of a hash": _size(hashes.REPEATED_LIMIT_BYTES),
         "Repeated inserts between the two newest elements of a list": f"{positions.DEPTH_LIMIT} levels",
         "Bitmap offset": f"Below 2^{bit_chunks.OFFSET_LIMIT.bit_length() - 1}",
-        "Offsets returned by `positions`": f"{bitmaps.POSITIONS_LIMIT:,}",
+        "Offsets returned by `positions`": f"{operations.POSITIONS_LIMIT:,}",
     }
     return _table(limits)
 

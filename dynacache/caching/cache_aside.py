@@ -20,9 +20,9 @@ from dynacache.caching.loading.load import MISSING, checked_load, load_steps
 from dynacache.caching.loading.near_hits import peek
 from dynacache.caching.loading.policy import LoadOptions, Policy
 from dynacache.client.calls import Call
-from dynacache.client.encoding.tags import shortened, tags_field
-from dynacache.client.encoding.values import Key, encode_keys
 from dynacache.client.requests import Requests
+from dynacache.client.tags import shortened, tags_field
+from dynacache.common.encoding.values import Key, encode_keys
 from dynacache.common.wire.messages import USER_KEY_LIMIT_BYTES
 from dynacache.errors import InvalidRequest
 

@@ -28,10 +28,10 @@ from dynacache.caching.methods.cached_methods import as_method
 from dynacache.caching.operations import Operations
 from dynacache.caching.results.annotation_checks import Expectation
 from dynacache.client.calls import Call
-from dynacache.client.encoding.values import Key
 from dynacache.client.options import seconds_of
 from dynacache.client.requests import Requests
 from dynacache.client.steps import Runtime, Steps
+from dynacache.common.encoding.values import Key
 from dynacache.errors import InvalidRequest
 
 P = ParamSpec("P")

@@ -114,7 +114,7 @@ class Connection:
             raise InvalidOption("--tls-key needs --tls-cert")
         if not (self.tls or self.tls_ca or self.tls_cert):
             return None
-        from dynacache.common.security.tls.contexts import client_context
+        from dynacache.common.tls.contexts import client_context
 
         return client_context(self.tls_ca, self.tls_cert, self.tls_key, InvalidOption)
 

@@ -19,8 +19,8 @@ from dynacache.cli.command import Context
 from dynacache.cli.members import ClusterView, cluster_view, report_from_all
 from dynacache.cli.output import Result
 from dynacache.common.formatting import format_bytes
-from dynacache.common.placement.plan import ChangeKind, Plan, PlannedChange, plan
 from dynacache.common.placement.table import MemberTable
+from dynacache.core.placement.plan import ChangeKind, Plan, PlannedChange, plan
 from dynacache.errors import DynacacheError, OutOfMemory
 
 MAKE_ROOM = "add memory or nodes, delete keys, or give their namespace an eviction policy"

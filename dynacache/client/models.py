@@ -14,9 +14,9 @@ from typing import TYPE_CHECKING, Any, Final
 import attrs
 
 from dynacache.client import results
-from dynacache.client.encoding.values import encode_item, encode_value
 from dynacache.client.results import Decoder, Fetched, Reply
 from dynacache.client.serializers import Codec
+from dynacache.common.encoding.values import encode_item, encode_value
 from dynacache.common.imports import IMPORTING
 from dynacache.common.wire.messages import PAYLOAD_MSGPACK, PAYLOAD_RAW, VALUE_LIMIT_BYTES
 from dynacache.errors import InvalidRequest

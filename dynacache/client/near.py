@@ -31,13 +31,13 @@ from typing import Any, Final
 import attrs
 
 from dynacache.client.calls import Call
-from dynacache.client.encoding.values import Key, encode_key
 from dynacache.client.near_prefixes import InvalidatedPrefixes
 from dynacache.client.options import TIMEOUT_LIMIT_S, Duration, seconds_of
 from dynacache.client.results import Decode, Reply
-from dynacache.client.rounds import Pace, pace_of_rounds
-from dynacache.client.watching import EventsLost, Interest
+from dynacache.common.encoding.values import Key, encode_key
+from dynacache.common.interests import EventsLost, Interest
 from dynacache.common.namespaces.names import namespace_of
+from dynacache.common.rounds import Pace, pace_of_rounds
 from dynacache.common.wire.change_codes import EVERYTHING, key_code, prefix_length, tag_code, unpack
 from dynacache.common.wire.messages import FLAG_NEAR, GET, MISS, PAYLOAD_COMPRESSED, TRACK, VALUE
 from dynacache.common.wire.metadata import META_NEAR_GRANT

@@ -8,13 +8,13 @@ from collections.abc import Iterable
 from typing import Any, Final
 
 from dynacache.client.calls import Call
-from dynacache.client.encoding.compression import compress
-from dynacache.client.encoding.tags import appendix
-from dynacache.client.encoding.values import Key, encode_key, is_too_large
 from dynacache.client.options import Duration, ttl_ms_of
 from dynacache.client.requests import Requests
 from dynacache.client.results import Reply
+from dynacache.client.tags import appendix
 from dynacache.client.unsettled import UNSETTLED
+from dynacache.common.encoding.compression import compress
+from dynacache.common.encoding.values import Key, encode_key, is_too_large
 from dynacache.common.wire.messages import GET, SET
 from dynacache.common.wire.requests import TIMEOUT_AT, position, set_request
 from dynacache.errors import InvalidRequest

@@ -15,9 +15,9 @@ import attrs
 import msgpack
 
 from dynacache.client import results
-from dynacache.client.encoding.extensions import CUSTOM, JSON, PICKLE
-from dynacache.client.encoding.stored_names import unpickle
-from dynacache.client.encoding.values import (
+from dynacache.client.stored_names import unpickle
+from dynacache.common.encoding.extensions import CUSTOM, JSON, PICKLE
+from dynacache.common.encoding.values import (
     INTEGER_MAX,
     INTEGER_MIN,
     checked_size,

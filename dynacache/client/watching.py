@@ -17,13 +17,14 @@ from typing import Any, Final, Generic, TypeVar
 import attrs
 
 from dynacache.client.calls import Call
-from dynacache.client.encoding.values import Key
 from dynacache.client.options import Duration, seconds_of
 from dynacache.client.results import Reply, read_applied, read_pong
-from dynacache.client.rounds import Pace, Schedule
 from dynacache.client.routing.health.endpoints import Endpoint, Misdirected
 from dynacache.client.routing.router import Router
 from dynacache.client.scanning import prefix_bytes, qualified_prefix
+from dynacache.common.encoding.values import Key
+from dynacache.common.interests import EventsLost, Interest
+from dynacache.common.rounds import Schedule
 from dynacache.common.wire.messages import DONE, EVENTS, HAPPENED, LISTEN, PING, SUBSCRIBE, SUBSCRIBED, UNSUBSCRIBE
 from dynacache.common.wire.positions import HAPPENED_EVENTS_AT, HAPPENED_LAST_AT, SUBSCRIBED_GAP_AT, SUBSCRIPTION_AT
 from dynacache.common.wire.requests import RESULT_AT, build
@@ -61,8 +62,6 @@ _ANSWER_S: Final = 2.0
 _OLDEST_MS: Final = 60_000
 """No node keeps a message this long for a late subscriber."""
 
-_AT_ONCE: Final = Pace()
-
 ItemT = TypeVar("ItemT")
 
 _ALL: Final = KeyChange.SET | KeyChange.DELETE | KeyChange.EXPIRE | KeyChange.EVICT
@@ -77,46 +76,6 @@ class KeyEvent:
     key: bytes
     at: float
     node: str
-
-
-@attrs.frozen
-class EventsLost:
-    """Events from ``node`` were lost, because the subscriber was too slow or the node was unreachable or restarted.
-
-    ``count`` is None if the number is unknown.
-    """
-
-    node: str
-    count: int | None
-
-
-class Interest(Generic[ItemT]):
-    """What a subscription asks for, and how its events are decoded."""
-
-    __slots__ = ()
-
-    def pace(self, node_count: int) -> Pace:
-        """Return how to poll a cluster of this size."""
-        return _AT_ONCE
-
-    def request(self, number: int) -> list[Any]:
-        """Return the message that opens the subscription."""
-        raise NotImplementedError
-
-    def names(self) -> Sequence[Hashable]:
-        """Return the channels and patterns, in the order of the request."""
-        return ()
-
-    def items(self, node: str, fields: list[Any], asked_s: float) -> Sequence[ItemT | EventsLost]:
-        """Decode the answer to a poll that was sent at ``asked_s``. Raises ValueError or TypeError if malformed."""
-        raise NotImplementedError
-
-    def losses(self, node: str, *, has_gap: bool) -> list[EventsLost]:
-        """Return the items for a node that was reached late.
-
-        With ``has_gap``, it is known to have run without the subscription. Otherwise it may only have restarted.
-        """
-        return [EventsLost(node, None)]
 
 
 @attrs.frozen

@@ -1,1 +1,1 @@
-"""What clients and nodes share: the wire protocol, versions, data types, placement, namespaces and security."""
+"""What clients and nodes share: the wire protocol, encodings, versions, placement, namespaces and TLS."""

@@ -15,10 +15,10 @@ from typing import TYPE_CHECKING, Final, Self
 
 from dynacache.client import results
 from dynacache.client.calls import call_of
-from dynacache.client.encoding.values import encode_key
 from dynacache.client.io.blocking.client import Client, Lock
 from dynacache.client.locks import lease_ms_of
 from dynacache.client.results import TTL_MINIMUM_S
+from dynacache.common.encoding.values import encode_key
 from dynacache.common.wire.messages import LOCK
 from dynacache.common.wire.requests import build
 from dynacache.errors import LockLost

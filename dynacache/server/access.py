@@ -1,6 +1,6 @@
 """Who may use this node: its secrets, tokens and certificates, as every listener sees them.
 
-The rules are in `dynacache.common.security.rules`. A connection that a secret authenticated never reaches them.
+The rules are in `dynacache.core.security.rules`. A connection that a secret authenticated never reaches them.
 """
 
 import hmac
@@ -12,18 +12,18 @@ from typing import TYPE_CHECKING, Final
 import attrs
 
 from dynacache.common.entropy import monotonic_now
-from dynacache.common.events import Message, Note
-from dynacache.common.security.grants import Grant, TokenRole
-from dynacache.common.security.rules import Rule, authorize, operation_of, require
 from dynacache.common.wire.credentials import is_token, token_id, verifier_of
 from dynacache.common.wire.messages import DENIED, REPORT, TRACK
+from dynacache.core.events import Message, Note
 from dynacache.core.node import Node
+from dynacache.core.security.grants import Grant, TokenRole
+from dynacache.core.security.rules import Rule, authorize, operation_of, require
 from dynacache.errors import AuthenticationFailed, DynacacheError, NotReady, PermissionDenied, TlsFailed
 from dynacache.server.rotation import Rotation
 
 if TYPE_CHECKING:
-    from dynacache.common.security.tls.identity import NodeTls
-    from dynacache.common.security.tls.session import TlsSession
+    from dynacache.common.tls.identity import NodeTls
+    from dynacache.common.tls.session import TlsSession
 
 
 FAILURES_PER_S: Final = 20

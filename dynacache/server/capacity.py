@@ -19,8 +19,8 @@ from typing import Final
 
 import attrs
 
-from dynacache.common.events import Message
 from dynacache.common.wire.messages import DENIED, PING, REPORT, STAMP
+from dynacache.core.events import Message
 from dynacache.errors import Overloaded
 from dynacache.server.connections import Connection
 

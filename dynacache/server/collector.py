@@ -15,7 +15,7 @@ from typing import Final
 import attrs
 
 from dynacache.common.entropy import monotonic_now
-from dynacache.common.events import Note
+from dynacache.core.events import Note
 
 YOUNG_THRESHOLD: Final = 2_000
 MIDDLE_THRESHOLD: Final = 20

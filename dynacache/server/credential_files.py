@@ -4,9 +4,9 @@ import re
 from pathlib import Path
 from typing import Final
 
-from dynacache.common.security.grants import Grant, parse_grant
 from dynacache.common.text_files import read_text, read_toml
 from dynacache.common.wire.credentials import secret_in
+from dynacache.core.security.grants import Grant, parse_grant
 from dynacache.errors import InvalidOption, InvalidRequest
 
 _ACCEPTED: Final = re.compile(r"accept(?:\s*[:=]\s*|\s+)(\S.*)", re.IGNORECASE)

@@ -26,21 +26,6 @@ import attrs
 import trio
 
 from dynacache.common.entropy import instant_now, monotonic_now, wall_ns_now
-from dynacache.common.events import (
-    Close,
-    Connect,
-    ConnectionId,
-    Disconnect,
-    Effects,
-    Halt,
-    Input,
-    LoopLag,
-    Message,
-    Note,
-    Received,
-    Stopped,
-    TrimMemory,
-)
 from dynacache.common.extensions.loading import is_compiled
 from dynacache.common.wire.codec import (
     KEPT_BYTES,
@@ -55,6 +40,21 @@ from dynacache.common.wire.pieces import LARGE_BYTES, Buffer, Pieces, pack_in_pi
 from dynacache.common.wire.positions import WRITE_PAYLOAD_AT
 from dynacache.config import NetworkConfig
 from dynacache.core.admission.core import Admission
+from dynacache.core.events import (
+    Close,
+    Connect,
+    ConnectionId,
+    Disconnect,
+    Effects,
+    Halt,
+    Input,
+    LoopLag,
+    Message,
+    Note,
+    Received,
+    Stopped,
+    TrimMemory,
+)
 from dynacache.core.node.services.direct_reads import GOSSIP_AGE_S, MANY_ROOM_BYTES, READ_KINDS, ROOM_BYTES, DirectReads
 from dynacache.core.observability.requests import RequestMeter
 from dynacache.errors import DynacacheError, ProtocolError

@@ -7,7 +7,7 @@ replies. Ordering, admission control and metrics therefore apply as they do to a
 from collections.abc import Iterable
 from typing import Final, Protocol
 
-from dynacache.common.events import Message, Received
+from dynacache.core.events import Message, Received
 from dynacache.core.observability.slow_log import Sender
 from dynacache.errors import DynacacheError
 

@@ -6,9 +6,9 @@ import shutil
 from contextlib import closing, suppress
 from pathlib import Path
 
-from dynacache.common.events import Note
 from dynacache.common.placement.table import MemberState
 from dynacache.config import Config
+from dynacache.core.events import Note
 from dynacache.core.persistence.layout import MANIFEST, Manifest, segment_number
 from dynacache.core.persistence.loading import refusing_malformed
 from dynacache.core.persistence.reader import scan

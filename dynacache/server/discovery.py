@@ -14,7 +14,6 @@ from collections.abc import Callable
 import attrs
 import trio
 
-from dynacache.common.events import Address
 from dynacache.common.parsing import format_address
 from dynacache.common.wire.handshake import Initiator
 from dynacache.common.wire.messages import BIRTH
@@ -23,6 +22,7 @@ from dynacache.common.wire.rows import build
 from dynacache.core.cluster.bootstrap.core import AskState, Bootstrap
 from dynacache.core.cluster.bootstrap.messages import Asking, BootstrapMessage, Known, Refused, Standing, decode
 from dynacache.core.cluster.bootstrap.pacing import ASK_TIMEOUT_S
+from dynacache.core.events import Address
 from dynacache.errors import ConnectionLost, DynacacheError
 from dynacache.server.exchange import Dial, ask, dial
 

@@ -11,10 +11,10 @@ from typing import Final
 import trio
 
 from dynacache.common.entropy import monotonic_now
-from dynacache.common.events import Effects, Input, Note, Received
 from dynacache.config import Config
 from dynacache.core.cluster.bootstrap.core import Bootstrap
 from dynacache.core.cluster.bootstrap.outcome import Failed
+from dynacache.core.events import Effects, Input, Note, Received
 from dynacache.core.node import Node
 from dynacache.core.node.services.direct_reads import DirectReads
 from dynacache.core.node.services.direct_writes import DirectWrites

@@ -4,7 +4,7 @@ from typing import Any
 
 import trio
 
-from dynacache.common.events import Address
+from dynacache.core.events import Address
 from dynacache.server.exchange import dial
 from dynacache.server.gossip import GossipSocket
 

@@ -7,14 +7,14 @@ from typing import Final
 
 import trio
 
-from dynacache.common.events import Address, Message
 from dynacache.common.parsing import format_address
-from dynacache.common.security.tls.session import TlsSession
+from dynacache.common.tls.session import TlsSession
 from dynacache.common.wire.codec import frame_of_messages
 from dynacache.common.wire.framing import FrameReader
 from dynacache.common.wire.handshake import Initiator
 from dynacache.common.wire.messages import ERROR
 from dynacache.common.wire.positions import ERROR_CODE_AT, ERROR_TEXT_AT
+from dynacache.core.events import Address, Message
 from dynacache.errors import ConnectionLost, DynacacheError, ProtocolError, TlsFailed, error_from_code
 from dynacache.server.tls_stream import TlsStream
 

@@ -6,8 +6,8 @@ from typing import Any, Final
 import attrs
 import trio
 
-from dynacache.common.events import Address
 from dynacache.common.parsing import format_address
+from dynacache.core.events import Address
 from dynacache.errors import ConnectionLost
 from dynacache.server.egress import Egress
 from dynacache.server.gossip import GossipSocket

@@ -15,7 +15,7 @@ import attrs
 import trio
 
 from dynacache.common.entropy import monotonic_now
-from dynacache.common.events import Address, DatagramReceived
+from dynacache.core.events import Address, DatagramReceived
 from dynacache.server.dual_stack import is_dual_stack, mapped, unmapped
 
 DATAGRAM_LIMIT: Final = 256

@@ -17,7 +17,7 @@ from typing import Any, Final, TextIO
 import attrs
 
 from dynacache.common.entropy import instant_now
-from dynacache.common.events import Note
+from dynacache.core.events import Note
 
 QUEUE_LIMIT: Final = 10_000
 """The most notes that may wait to be written."""

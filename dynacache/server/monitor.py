@@ -13,13 +13,13 @@ import attrs
 import trio
 
 from dynacache.common.entropy import monotonic_now, wall_ms_now
-from dynacache.common.events import ConnectionId, Note
 from dynacache.common.parsing import format_address
 from dynacache.common.placement.identity import has_machine, split_location
 from dynacache.common.placement.table import MemberState
 from dynacache.common.wire.requests import RID_AT
 from dynacache.config import Config
 from dynacache.core.cluster.swim.state import Liveness
+from dynacache.core.events import ConnectionId, Note
 from dynacache.core.node import Node
 from dynacache.core.node.admin.conditions import observed_conditions
 from dynacache.core.node.peers.members import GONE

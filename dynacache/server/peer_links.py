@@ -23,10 +23,10 @@ from typing import TYPE_CHECKING, Final
 import attrs
 import trio
 
-from dynacache.common.events import Address, Disconnected, Note
-from dynacache.common.security.tls.session import TlsSession
+from dynacache.common.tls.session import TlsSession
 from dynacache.common.wire.deadlines import LINK_SILENCE_LIMIT_S
 from dynacache.common.wire.handshake import Initiator
+from dynacache.core.events import Address, Disconnected, Note
 from dynacache.errors import ConnectionLost, DynacacheError
 from dynacache.server.access import secret_grant
 from dynacache.server.connections import Connection
@@ -36,7 +36,7 @@ from dynacache.server.listener import prepare_stream
 from dynacache.types import NodeId, Role
 
 if TYPE_CHECKING:
-    from dynacache.common.security.tls.identity import NodeTls
+    from dynacache.common.tls.identity import NodeTls
 
 BACKOFF_FIRST_S: Final = 0.1
 BACKOFF_LIMIT_S: Final = 2.0

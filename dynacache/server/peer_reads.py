@@ -16,16 +16,16 @@ from typing import Any, Final, NamedTuple
 
 import attrs
 
-from dynacache.common.events import ConnectionId, Message
-from dynacache.common.versioning.collections.pages import PAGE_BYTES
 from dynacache.common.wire.messages import GET
 from dynacache.common.wire.requests import KEY_AT, RID_AT, keys_of, only_reads
 from dynacache.core.admission.reply_sizes import ReplySizes
 from dynacache.core.coordinator.dispatch.dispatcher import Dispatcher
 from dynacache.core.coordinator.dispatch.fast_path import SMALL_RECORD_BYTES
+from dynacache.core.events import ConnectionId, Message
 from dynacache.core.runtime.costs import VALUE_COPIES
 from dynacache.core.runtime.turn import Turn
 from dynacache.core.storage.memory.workspace import Use, Workspace
+from dynacache.core.versioning.collections.pages import PAGE_BYTES
 
 MEMORY_PATIENCE_S: Final = 0.25
 """How long a read waits for memory. It is answered before its sender suspects this node."""

@@ -14,9 +14,9 @@ import attrs
 import trio
 
 from dynacache.common.entropy import monotonic_now, wall_ms_now
-from dynacache.common.events import Note
 from dynacache.common.wire.credentials import is_token
 from dynacache.config import Config
+from dynacache.core.events import Note
 from dynacache.errors import InvalidOption
 from dynacache.server.access import Access
 from dynacache.server.credential_files import is_comment, read_secret_file, read_token_file
@@ -141,7 +141,7 @@ class Reloader:
 
     def _load_certificate(self) -> None:
         # a node without TLS saves the memory of `cryptography`
-        from dynacache.common.security.tls.identity import NodeTls
+        from dynacache.common.tls.identity import NodeTls
 
         old = self.access.tls
         new = NodeTls.load(self._tls, self._network.advertise_host or self._network.host)

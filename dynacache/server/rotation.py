@@ -10,7 +10,7 @@ from typing import Any, Final
 
 import attrs
 
-from dynacache.common.security.grants import Grant
+from dynacache.core.security.grants import Grant
 from dynacache.server.connections import Connection
 
 HOSTS_LIMIT: Final = 100

@@ -4,9 +4,9 @@ from collections.abc import Mapping
 from importlib.util import find_spec
 from typing import Final
 
-from dynacache.common.events import Note
 from dynacache.common.extensions.loading import slow_build_warning
 from dynacache.config import Config
+from dynacache.core.events import Note
 from dynacache.core.redis.lua.scripts import NEEDS_LUPA
 from dynacache.server.settings import option_types
 from dynacache.server.variables import unknown_variables

@@ -18,7 +18,7 @@ import attrs
 import trio
 
 from dynacache.common.entropy import monotonic_now
-from dynacache.common.events import Note
+from dynacache.core.events import Note
 from dynacache.core.node.health.stop_wait import StopWait
 from dynacache.server.server import Server
 

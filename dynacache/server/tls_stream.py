@@ -5,7 +5,7 @@ from typing import Final
 
 import trio
 
-from dynacache.common.security.tls.session import TlsSession
+from dynacache.common.tls.session import TlsSession
 from dynacache.errors import TlsFailed
 
 HANDSHAKE_LIMIT_BYTES: Final = 32 * 1024

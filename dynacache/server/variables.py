@@ -5,7 +5,7 @@ import re
 from collections.abc import Collection, Mapping
 from typing import Final
 
-from dynacache.common.events import Note
+from dynacache.core.events import Note
 
 _PREFIX: Final = "DYNACACHE_"
 _OF_NODES: Final = ("COMPILED", "SECRET", "SECRET_FILE")

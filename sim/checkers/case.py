@@ -15,7 +15,6 @@ import msgpack
 
 from dynacache.common.versioning.actors import Dot
 from dynacache.common.versioning.attachments import ANY_TAG, tags_of, value_start
-from dynacache.common.versioning.invalidation_rules import oldest_of
 from dynacache.common.versioning.kernel import (
     COLLECTION,
     COMPRESSED,
@@ -26,6 +25,7 @@ from dynacache.common.versioning.kernel import (
     TOMBSTONE,
     Version,
 )
+from dynacache.core.versioning.invalidation_rules import oldest_of
 from dynacache.types import Level
 
 from ..recording.evidence import Evidence

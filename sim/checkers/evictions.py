@@ -21,8 +21,8 @@ from typing import NamedTuple, TypeVar
 import attrs
 
 from dynacache.common.versioning.hybrid_clock import milliseconds
-from dynacache.common.versioning.records.horizons import replaces
-from dynacache.common.versioning.records.packed import time_of
+from dynacache.core.versioning.records.horizons import replaces
+from dynacache.core.versioning.records.packed import time_of
 
 from ..recording.evidence import Evidence
 from ..recording.history import StoreCause, StoreEvent

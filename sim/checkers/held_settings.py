@@ -6,7 +6,7 @@ from typing import Any
 import attrs
 import msgpack
 
-from dynacache.common.metadata.namespaces import SETTINGS_KIND
+from dynacache.core.metadata.namespaces import SETTINGS_KIND
 
 from ..recording.evidence import CatalogueEvent, Evidence
 from .conditions import EXITS

@@ -6,8 +6,8 @@ others only if the evicted version is newer than theirs.
 """
 
 from dynacache.common.versioning.hybrid_clock import without_counter
-from dynacache.common.versioning.records import packed
 from dynacache.core.storage.records import is_tombstone
+from dynacache.core.versioning.records import packed
 
 from ..recording.evidence import Evidence, NodeSnapshot, Violation
 from ..recording.history import StoreCause, StoreEvent

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from dynacache.common.metadata.namespaces import SETTINGS_KIND
+from dynacache.core.metadata.namespaces import SETTINGS_KIND
 from dynacache.types import Level
 
 from ..recording.evidence import Evidence, Violation

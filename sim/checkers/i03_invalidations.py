@@ -17,8 +17,8 @@ from collections.abc import Iterator, Mapping
 
 from dynacache.common.versioning.kernel import COLLECTION, COUNTER, TOMBSTONE
 from dynacache.common.versioning.layout import decode_clock
-from dynacache.common.versioning.records.context import make_context
 from dynacache.common.wire.marker_names import MARKER_PREFIX, parse_marker_name
+from dynacache.core.versioning.records.context import make_context
 from dynacache.types import Level
 
 from ..recording.evidence import Evidence, Violation

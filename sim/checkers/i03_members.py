@@ -7,10 +7,10 @@ call named. Numbers are left out, because a later increment may have brought the
 from collections.abc import Iterator, Sequence
 
 from dynacache.common.versioning.attachments import ANY_TAG, tags_of
-from dynacache.common.versioning.collections.cells import cell_dated_tags, listed
-from dynacache.common.versioning.collections.record import decode_collection
 from dynacache.common.versioning.kernel import TAGGED
-from dynacache.common.versioning.records.packed import time_of
+from dynacache.core.versioning.collections.cells import cell_dated_tags, listed
+from dynacache.core.versioning.collections.record import decode_collection
+from dynacache.core.versioning.records.packed import time_of
 from dynacache.types import Level
 
 from ..recording.evidence import Violation

@@ -17,10 +17,10 @@ from typing import Any
 import attrs
 import msgpack
 
-from dynacache.common.datatypes.emptiness import is_empty
-from dynacache.common.versioning.collections.merge import hidden_until
-from dynacache.common.versioning.collections.record import decode_collection, is_partial
 from dynacache.common.versioning.kernel import COLLECTION, RAW
+from dynacache.core.datatypes.emptiness import is_empty
+from dynacache.core.versioning.collections.merge import hidden_until
+from dynacache.core.versioning.collections.record import decode_collection, is_partial
 
 from ..recording.evidence import Evidence, Violation
 from ..recording.history import OperationKind, OperationRecord

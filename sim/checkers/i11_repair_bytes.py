@@ -12,9 +12,9 @@ from collections.abc import Iterator, Mapping
 from math import comb
 from typing import Any
 
-from dynacache.common.versioning.collections.record import flat, is_collected
 from dynacache.common.versioning.kernel import SIBLING_LIMIT
-from dynacache.common.versioning.records.page_diff import is_large
+from dynacache.core.versioning.collections.record import flat, is_collected
+from dynacache.core.versioning.records.page_diff import is_large
 
 from ..recording.evidence import Evidence, Traffic, Violation
 from ..recording.history import StoreCause

@@ -6,8 +6,8 @@ superseded loses that write wherever it is merged.
 """
 
 from dynacache.common.versioning.actors import Dot
-from dynacache.common.versioning.collections.record import is_collected
 from dynacache.common.versioning.kernel import COLLECTION, EXPIRED
+from dynacache.core.versioning.collections.record import is_collected
 from dynacache.types import Level
 
 from ..recording.evidence import Evidence, Violation

@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Iterator
 
 from dynacache.common.versioning.layout import KIND_AT, VALUE
-from dynacache.common.versioning.records.packed import HEADER
+from dynacache.core.versioning.records.packed import HEADER
 from dynacache.types import Level
 
 from ..recording.evidence import Evidence, TableEvent, Violation

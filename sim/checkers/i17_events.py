@@ -14,9 +14,9 @@ Published messages arrive at most once, and those that one node took in their pu
 from collections import Counter
 from collections.abc import Iterator
 
-from dynacache.common.datatypes.emptiness import is_ended
 from dynacache.common.versioning.hybrid_clock import milliseconds
 from dynacache.common.versioning.kernel import COLLECTION, COUNTER, REGISTER, TOMBSTONE, resolve
+from dynacache.core.datatypes.emptiness import is_ended
 from dynacache.core.storage.records import is_tombstone
 from dynacache.types import KeyChange
 

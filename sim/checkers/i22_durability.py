@@ -7,8 +7,8 @@ end of the process after a graceful stop. A process that never synced its disk i
 
 from collections.abc import Iterator, Sequence
 
-from dynacache.common.versioning.records import packed
-from dynacache.common.versioning.records.last_write_wins import keep_newest
+from dynacache.core.versioning.records import packed
+from dynacache.core.versioning.records.last_write_wins import keep_newest
 
 from ..recording.evidence import Evidence, MachineEvent, Violation
 from ..recording.history import StoreCause, StoreEvent

@@ -8,9 +8,9 @@ from math import inf
 
 import attrs
 
-from dynacache.common.metadata.namespaces import SETTINGS_KIND
 from dynacache.common.namespaces.names import NAME_AT, prefix_length
 from dynacache.common.wire.marker_names import ALL_TAGS, FLUSH, MARKER_PREFIX, PATTERN, TAG, parse_marker_name
+from dynacache.core.metadata.namespaces import SETTINGS_KIND
 
 from ..faults.schedule import Fault
 from ..options import write_quorum

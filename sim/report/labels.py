@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
-from dynacache.client.encoding.values import decode_value
+from dynacache.common.encoding.values import decode_value
 from dynacache.common.namespaces.names import split
 from dynacache.common.wire import marker_names
 from dynacache.common.wire.messages import PAYLOAD_FLAGS

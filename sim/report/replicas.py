@@ -8,15 +8,15 @@ from typing import Final, NamedTuple
 import attrs
 
 from dynacache.common.datatypes.codes import TYPE_NAMES
-from dynacache.common.datatypes.reading import read
 from dynacache.common.versioning.actors import FLOOR, Actor, Dot
 from dynacache.common.versioning.attachments import value_start
-from dynacache.common.versioning.collections.record import is_collected, is_partial, member_count
 from dynacache.common.versioning.kernel import EMPTY, EXPIRED, REGISTER, TOMBSTONE, State, Version, covers, resolve
 from dynacache.common.versioning.layout import decode
-from dynacache.common.versioning.records import packed
-from dynacache.common.versioning.records.ttl_extension import marked
+from dynacache.core.datatypes.reading import read
 from dynacache.core.storage.changes import Repair
+from dynacache.core.versioning.collections.record import is_collected, is_partial, member_count
+from dynacache.core.versioning.records import packed
+from dynacache.core.versioning.records.ttl_extension import marked
 
 from ..recording.frames import Moment
 from ..recording.history import HINT, KeyHint, StoreCause, StoreEvent

@@ -15,13 +15,13 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any, Final
 
-from dynacache.client.encoding import compression
-from dynacache.common.datatypes import sorted_views
-from dynacache.common.versioning.collections import pages, record
-from dynacache.common.versioning.records import page_diff
+from dynacache.common.encoding import compression
 from dynacache.core.admission import lanes, pacing
+from dynacache.core.datatypes import sorted_views
 from dynacache.core.observability import hot_keys
 from dynacache.core.storage import sorted_keys
+from dynacache.core.versioning.collections import pages, record
+from dynacache.core.versioning.records import page_diff
 
 from ..options import Options
 from ..scenario.frames import Frames

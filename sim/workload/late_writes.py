@@ -11,10 +11,10 @@ from typing import Any, Final
 
 import attrs
 
-from dynacache.common.backup.entries import Entry, Value
 from dynacache.common.wire import messages as kinds
 from dynacache.common.wire.marker_names import PATTERN
 from dynacache.common.wire.requests import build
+from dynacache.core.backup.entries import Entry, Value
 from dynacache.core.redis.programs import LANGUAGE
 
 from ..faults.draw import node_names

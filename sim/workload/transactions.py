@@ -15,10 +15,10 @@ import attrs
 import msgpack
 
 from dynacache.common.datatypes.operations import OPERATIONS
-from dynacache.common.events import Message
 from dynacache.common.namespaces.names import DEFAULT, qualify
 from dynacache.common.wire.messages import CALL, ERROR, GET, PAYLOAD_MSGPACK, PAYLOAD_RAW, SET, VALUE
 from dynacache.core.coordinator.transaction.programs import Scope
+from dynacache.core.events import Message
 from dynacache.core.redis.mapping import stored_element
 from dynacache.errors import error_from_code
 

@@ -8,7 +8,6 @@ from typing import Any, Final, TypeVar
 
 import attrs
 
-from dynacache.common.events import ConnectionId, Effects, Message, Note, Received
 from dynacache.common.wire.busy import is_busy
 from dynacache.common.wire.framing import FrameReader
 from dynacache.common.wire.requests import RID_AT
@@ -16,6 +15,7 @@ from dynacache.config import NetworkConfig
 from dynacache.core.admission.coordinators import Coordinators
 from dynacache.core.admission.core import Admission
 from dynacache.core.admission.ports import Dialect
+from dynacache.core.events import ConnectionId, Effects, Message, Note, Received
 from dynacache.core.node import Node
 
 from .connections import Connections

@@ -9,7 +9,11 @@ from typing import Any, Protocol
 
 import attrs
 
-from dynacache.common.events import (
+from dynacache.common.wire.codec import frame_of_messages
+from dynacache.common.wire.framing import FrameReader
+from dynacache.common.wire.handshake import HELLO_LIMIT_BYTES, Acceptor, Initiator, refusal_of
+from dynacache.common.wire.messages import FRAME_LIMIT_BYTES
+from dynacache.core.events import (
     NATIVE_ROUTING,
     Blocked,
     Connected,
@@ -19,10 +23,6 @@ from dynacache.common.events import (
     RoutingPolicy,
     Writable,
 )
-from dynacache.common.wire.codec import frame_of_messages
-from dynacache.common.wire.framing import FrameReader
-from dynacache.common.wire.handshake import HELLO_LIMIT_BYTES, Acceptor, Initiator, refusal_of
-from dynacache.common.wire.messages import FRAME_LIMIT_BYTES
 from dynacache.errors import DynacacheError, NotReady, ProtocolError
 from dynacache.types import NodeId, Role
 

@@ -3,10 +3,10 @@
 They ask for a receipt, because I13 must know which node granted a lease, and the direct read gives none.
 """
 
-from dynacache.common.events import Message
 from dynacache.common.wire.messages import FLAG_RECEIPT, GET
 from dynacache.common.wire.metadata import META_RECEIPT
 from dynacache.common.wire.requests import FLAGS_AT, field_of
+from dynacache.core.events import Message
 from dynacache.core.node.services.direct_reads import DirectReads
 from dynacache.types import Instant
 

@@ -7,14 +7,14 @@ bugs. A recount visits every entry, so it is done only occasionally.
 from collections.abc import Iterable
 from itertools import chain
 
-from dynacache.common.datatypes.reading import read
-from dynacache.common.metadata.catalogue import ENTRIES_LIMIT
-from dynacache.common.metadata.namespaces import SETTINGS_KIND
 from dynacache.common.namespaces.names import namespace_of, with_factor, without_factor
 from dynacache.common.namespaces.settings import NamespaceSettings
 from dynacache.common.placement.partitions import partition_of_key
 from dynacache.common.versioning.layout import decode
 from dynacache.core.coordinator.push.key_events import SUBSCRIPTIONS_LIMIT
+from dynacache.core.datatypes.reading import read
+from dynacache.core.metadata.catalogue import ENTRIES_LIMIT
+from dynacache.core.metadata.namespaces import SETTINGS_KIND
 from dynacache.core.node import Node
 from dynacache.core.storage.engine import Engine
 from dynacache.core.storage.memory.accounting import stored_bytes

@@ -13,7 +13,10 @@ from typing import Any
 
 import attrs
 
-from dynacache.common.events import (
+from dynacache.config import Config
+from dynacache.core.cluster.bootstrap.core import Bootstrap
+from dynacache.core.cluster.bootstrap.outcome import Failed
+from dynacache.core.events import (
     HTTP_ROUTING,
     Close,
     Connect,
@@ -28,9 +31,6 @@ from dynacache.common.events import (
     StopRequested,
     StopSignaled,
 )
-from dynacache.config import Config
-from dynacache.core.cluster.bootstrap.core import Bootstrap
-from dynacache.core.cluster.bootstrap.outcome import Failed
 from dynacache.core.node import Node
 from dynacache.core.node.health.stop_wait import POLL_S
 from dynacache.types import Instant

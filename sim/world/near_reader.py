@@ -15,7 +15,8 @@ from dynacache.client.calls import Call
 from dynacache.client.channels import Message, listening
 from dynacache.client.near import NearCache, NearStore, Tracking
 from dynacache.client.shortcuts import Plan, Shortcuts
-from dynacache.client.watching import LOOK_S, Conversation, Conversations, Interest
+from dynacache.client.watching import LOOK_S, Conversation, Conversations
+from dynacache.common.interests import Interest
 from dynacache.common.namespaces.names import split
 from dynacache.errors import DynacacheError, RequestError
 from dynacache.types import Level

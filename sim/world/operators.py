@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 import attrs
 
-from dynacache.common.events import Effects
+from dynacache.core.events import Effects
 from dynacache.core.node import Node
 from dynacache.errors import InvalidRequest
 

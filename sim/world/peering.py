@@ -10,12 +10,12 @@ from typing import Any
 
 import attrs
 
-from dynacache.common.events import Disconnected
 from dynacache.common.wire.codec import frame_of_messages
 from dynacache.common.wire.deadlines import LINK_SILENCE_LIMIT_S
 from dynacache.common.wire.handshake import Initiator
 from dynacache.common.wire.messages import BIRTH
 from dynacache.core.cluster.bootstrap.pacing import ASK_TIMEOUT_S
+from dynacache.core.events import Disconnected
 from dynacache.types import NodeId, Role
 
 from ..scenario.draws import Draws

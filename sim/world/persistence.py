@@ -10,17 +10,17 @@ from math import inf
 
 import attrs
 
-from dynacache.common.events import Effects, Input, Received
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire.messages import WRITE, WRITE_ACK
 from dynacache.common.wire.positions import ACK_EXCEPTIONS_AT
 from dynacache.core.cluster.bootstrap.core import Bootstrap
+from dynacache.core.events import Effects, Input, Received
 from dynacache.core.node import Node
 from dynacache.core.persistence.core import PersistentNode
 from dynacache.core.persistence.reader import Stored, scan
 from dynacache.core.persistence.state import durable_tables, known_cluster
 from dynacache.core.persistence.writer import Batch, LogWriter, Start
 from dynacache.core.runtime.durable_tables import DurableTables
+from dynacache.core.versioning.records import packed
 from dynacache.types import Instant
 
 from ..recording.history import DISK, HINT, StoreCause

@@ -12,8 +12,8 @@ from typing import Any
 
 import attrs
 
-from dynacache.common.events import Note
 from dynacache.common.versioning.actors import Dot
+from dynacache.core.events import Note
 from dynacache.core.storage.changes import Repair
 
 from ..recording.crowds import CrowdWrite

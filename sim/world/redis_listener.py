@@ -11,9 +11,9 @@ from typing import Final, cast
 
 import attrs
 
-from dynacache.common.events import Message
 from dynacache.common.wire.messages import FLAG_UNCOUNTED, FRAME_LIMIT_BYTES, GET, HIT_MISSED, HITS, MISS, VALUE
 from dynacache.common.wire.requests import field_of
+from dynacache.core.events import Message
 from dynacache.core.node.redis_host import NodeHost
 from dynacache.core.redis.client import Client, Host, Shared
 from dynacache.core.redis.session import Session

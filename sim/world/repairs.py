@@ -10,11 +10,11 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext
 
 import attrs
 
-from dynacache.common.events import ConnectionId, Message
 from dynacache.common.namespaces.names import without_factor
 from dynacache.common.wire.messages import WRITE
 from dynacache.common.wire.positions import CLOCK_AT, REQUEST_ID_AT
 from dynacache.core.coordinator.local.store import LocalStore
+from dynacache.core.events import ConnectionId, Message
 from dynacache.core.node import Node
 from dynacache.core.node.peer_messages import Peer
 from dynacache.core.repair.hints.store import HintStore

@@ -16,11 +16,11 @@ from pyroaring import BitMap
 
 from dynacache.common.namespaces.names import without_factor
 from dynacache.common.placement.partitions import partition_of_key
-from dynacache.common.placement.ring_rules import TRANSITIONS
 from dynacache.common.placement.table import MemberState
 from dynacache.common.versioning.hybrid_clock import milliseconds, timestamp_at
 from dynacache.common.wire.marker_names import MARKER_PREFIX, TAG
 from dynacache.core.node import Node
+from dynacache.core.placement.ring_rules import TRANSITIONS
 from dynacache.core.repair.anti_entropy.differences import Entry
 from dynacache.core.storage.merkle.listing import RESIDENT, Listing
 from dynacache.core.storage.records import is_tombstone

@@ -10,7 +10,8 @@ from typing import Any
 import attrs
 
 from dynacache.client.calls import Call
-from dynacache.client.watching import Conversation, Conversations, EventsLost, KeyEvent, Watch
+from dynacache.client.watching import Conversation, Conversations, KeyEvent, Watch
+from dynacache.common.interests import EventsLost
 from dynacache.common.namespaces.names import DEFAULT, qualify
 from dynacache.common.namespaces.names import prefix as prefix_of
 from dynacache.common.wire.messages import HAPPENED, SUBSCRIBED, UNSUBSCRIBE

@@ -7,13 +7,13 @@ nodes are counted for I11 and the capacity model. Replies to clients are counted
 from collections.abc import Iterable
 from typing import Any
 
-from dynacache.common.events import Effects
 from dynacache.common.wire import messages as wire
 from dynacache.common.wire.codec import frame_of_messages, frame_of_packed, pack_message
 from dynacache.common.wire.control import CONTROL
 from dynacache.common.wire.peers import PEERS, ForwardReply, Records
 from dynacache.common.wire.replies import REPLIES
 from dynacache.common.wire.rows import unpack
+from dynacache.core.events import Effects
 from dynacache.core.node.core import Node
 
 from .connections import Connection, Connections

@@ -7,7 +7,7 @@ from typing import Any
 import attrs
 
 from dynacache.client.calls import Call
-from dynacache.client.encoding.values import decode_value
+from dynacache.common.encoding.values import decode_value
 from dynacache.common.wire.messages import BATCH, CALL, GET, INCREMENT, TRANSACT, VALUE
 from dynacache.common.wire.requests import TIMEOUT_AT, build
 from dynacache.core.redis.mapping import element_bytes

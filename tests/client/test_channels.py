@@ -9,7 +9,8 @@ from dynacache.client.options import Options
 from dynacache.client.requests import Requests
 from dynacache.client.routing.health.endpoints import Endpoint
 from dynacache.client.serializers import BUILT_IN, codec_of
-from dynacache.client.watching import Conversations, EventsLost, History
+from dynacache.client.watching import Conversations, History
+from dynacache.common.interests import EventsLost
 from dynacache.common.wire.messages import DONE, EVENTS, HAPPENED, LISTEN, SUBSCRIBED
 from dynacache.common.wire.requests import field_of
 from dynacache.errors import InvalidRequest, ProtocolError, TimedOut

@@ -5,10 +5,10 @@ from typing import Any
 
 import pytest
 
-from dynacache.client.encoding.tags import appendix, tag_bytes, tags_field
 from dynacache.client.options import Options
 from dynacache.client.requests import Requests
 from dynacache.client.results import read_fetched
+from dynacache.client.tags import appendix, tag_bytes, tags_field
 from dynacache.common.wire.marker_names import FLUSH, PATTERN, TAG
 from dynacache.common.wire.messages import DELETE, INVALIDATE, MISS, VALUE
 from dynacache.common.wire.metadata import (

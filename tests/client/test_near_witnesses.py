@@ -8,7 +8,7 @@ from dynacache.client import near_prefixes
 from dynacache.client.near import Heartbeat, NearCache, NearStore
 from dynacache.client.options import Options
 from dynacache.client.requests import Requests
-from dynacache.client.watching import EventsLost
+from dynacache.common.interests import EventsLost
 from dynacache.common.wire.change_codes import EVERYTHING, key_code, prefix_code, tag_code
 from dynacache.common.wire.messages import VALUE
 from dynacache.common.wire.metadata import META_NEAR_GRANT

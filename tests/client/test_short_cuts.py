@@ -8,10 +8,10 @@ import pytest
 
 from dynacache.client.bulk import multi_key
 from dynacache.client.calls import BATCH_LIMIT_BYTES, BATCH_LIMIT_CALLS, _split, chunks
-from dynacache.client.encoding.values import encode_key, encode_keys
 from dynacache.client.options import Options
 from dynacache.client.requests import Requests
 from dynacache.client.serializers import codec_of
+from dynacache.common.encoding.values import encode_key, encode_keys
 from dynacache.common.wire.codec import KEPT_BYTES, Encoder, frame_of_messages
 from dynacache.common.wire.messages import GET, MESSAGE_LIMIT_COUNT, MISS, SET, VALUE
 from dynacache.common.wire.requests import OPERATION_ID_AT

@@ -5,9 +5,9 @@ from typing import Any
 import msgpack
 import pytest
 
-from dynacache.client.encoding.values import encode_value
 from dynacache.client.options import Options
 from dynacache.client.requests import Requests
+from dynacache.common.encoding.values import encode_value
 from dynacache.common.wire.messages import (
     FLAG_APPEND,
     FLAG_LENGTH,

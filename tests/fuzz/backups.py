@@ -8,10 +8,10 @@ from functools import cache
 from pathlib import Path
 
 from dynacache.cli.backup.format import Chunk, DamagedBackup, unpack_chunk, unpack_manifest
-from dynacache.common.backup.entries import unpack_entry
-from dynacache.common.backup.records import entry_of, record_of
 from dynacache.common.versioning.actors import ActorIssuer
-from dynacache.common.versioning.records import packed
+from dynacache.core.backup.entries import unpack_entry
+from dynacache.core.backup.records import entry_of, record_of
+from dynacache.core.versioning.records import packed
 from dynacache.errors import InvalidRequest
 
 SAMPLES = Path(__file__).resolve().parent.parent / "cli/backup/samples"

@@ -8,7 +8,7 @@ import time
 from array import array
 from random import Random
 
-from dynacache.client.encoding.values import encode_value
+from dynacache.common.encoding.values import encode_value
 from dynacache.common.wire.messages import SET
 from dynacache.core.node.services.direct_reads import MANY_ROOM_BYTES
 from tests.server.compiled.gateways import Caller, gateways

@@ -14,8 +14,6 @@ from typing import Any
 import msgpack
 from pyroaring import BitMap
 
-from dynacache.common.events import Connected, DatagramReceived, Effects, Input, Message, Received
-from dynacache.common.placement.bootstrap_record import BootstrapRecord, Candidate
 from dynacache.common.wire import messages as wire
 from dynacache.common.wire.codec import frame_of_messages, pack_message
 from dynacache.common.wire.framing import FrameReader
@@ -25,7 +23,9 @@ from dynacache.core.cluster.bootstrap.core import Bootstrap
 from dynacache.core.cluster.swim.datagram import DatagramCodec
 from dynacache.core.cluster.swim.messages import encode_claim, exchange_payload
 from dynacache.core.cluster.swim.state import Member
+from dynacache.core.events import Connected, DatagramReceived, Effects, Input, Message, Received
 from dynacache.core.node import Node
+from dynacache.core.placement.bootstrap_record import BootstrapRecord, Candidate
 from dynacache.errors import DynacacheError
 from dynacache.types import Instant, Role
 from tests.fuzz.backups import backup_files, backup_seeds

@@ -4,8 +4,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from dynacache.common.events import Effects
 from dynacache.common.wire import messages as wire
+from dynacache.core.events import Effects
 from tests.fuzz.data_directory import data_directory
 from tests.fuzz.targets import PEER, TARGETS, World, run_one, seeds
 

@@ -18,7 +18,6 @@ from dynacache.cli.bench.load.resp import encode_command
 from dynacache.common import fast_paths
 from dynacache.common.placement.partitions import partition_of_key
 from dynacache.common.versioning.hybrid_clock import timestamp_at
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire.marker_names import FLUSH
 from dynacache.core.admission.reply_sizes import ReplySizes
 from dynacache.core.coordinator.dispatch.fast_path import FastPath
@@ -28,6 +27,7 @@ from dynacache.core.coordinator.write import replica
 from dynacache.core.node.services.direct_reads import DirectReads
 from dynacache.core.redis.inline import InlineCommands
 from dynacache.core.storage import markers, overwrites
+from dynacache.core.versioning.records import packed
 from dynacache.server.gateway.http.shortcuts import Shortcuts
 from sim.world.loop_call import NoDirectWrites
 from tests.core.storage.builders import NoOverwrites

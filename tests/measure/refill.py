@@ -15,10 +15,10 @@ import attrs
 
 from dynacache.common import fast_paths
 from dynacache.common.placement.partitions import partition_of_key
-from dynacache.common.versioning.records import packed
 from dynacache.config import Config
 from dynacache.core.repair.transfer.messages import Outcome, Part
 from dynacache.core.repair.transfer.source import PartialTransfer
+from dynacache.core.versioning.records import packed
 from tests.core.storage.builders import value
 from tests.fake_cluster import FakeCluster
 from tests.measure.fast_paths import ROUNDS, VALUE

@@ -8,7 +8,7 @@ import ssl
 import subprocess
 import sys
 
-from dynacache.common.security.tls.authority import Authority
+from dynacache.common.tls.authority import Authority
 from tests.processes.lab_sockets import opened_in
 from tests.processes.nodes import ROOT, Caller, Process, until
 from tests.processes.recipes import balancer_config, container, pod_arguments

@@ -11,9 +11,9 @@ import pytest
 import yaml
 from cryptography import x509
 
-from dynacache.common.security.grants import TokenRole
 from dynacache.common.wire.credentials import is_token, verifier_of
 from dynacache.core.node.admin.release import RELEASE
+from dynacache.core.security.grants import TokenRole
 from dynacache.server.credential_files import read_token_file
 from tests.processes import kube_api
 from tests.processes.nodes import ROOT

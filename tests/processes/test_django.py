@@ -23,7 +23,7 @@ from django.utils.functional import Promise, SimpleLazyObject, lazystr
 from django.utils.safestring import mark_safe
 
 import dynacache
-from dynacache.client.encoding.values import VALUE_LIMIT_BYTES
+from dynacache.common.encoding.values import VALUE_LIMIT_BYTES
 from dynacache.contrib.django import DynacacheCache
 from tests.processes.nodes import HOST, free_ports, until
 

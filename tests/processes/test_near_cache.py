@@ -22,7 +22,7 @@ PATIENT = NearCache(max_staleness=3000)
 
 @pytest.fixture(autouse=True)
 def short_rounds(monkeypatch):
-    monkeypatch.setattr("dynacache.client.rounds.LONGEST_WAIT_S", 0.25)
+    monkeypatch.setattr("dynacache.common.rounds.LONGEST_WAIT_S", 0.25)
 
 
 def feeds():

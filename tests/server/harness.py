@@ -8,12 +8,12 @@ import attrs
 import trio
 
 from dynacache.common.entropy import draw_nonce, monotonic_now
-from dynacache.common.events import Effects, Input, Message, Received, Writable
 from dynacache.common.wire.codec import frame_of_messages
 from dynacache.common.wire.framing import FrameReader
 from dynacache.common.wire.handshake import Acceptor, Initiator
 from dynacache.common.wire.messages import DONE
 from dynacache.config import NetworkConfig
+from dynacache.core.events import Effects, Input, Message, Received, Writable
 from dynacache.server.access import Access
 from dynacache.server.data_loop import DataLoop, Other
 from dynacache.server.listener import bind

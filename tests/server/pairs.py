@@ -2,10 +2,10 @@
 
 import socket
 
-from dynacache.common.events import Note
 from dynacache.common.wire.codec import frame_of_messages
 from dynacache.common.wire.framing import FrameReader
 from dynacache.common.wire.handshake import Acceptor, Initiator
+from dynacache.core.events import Note
 from dynacache.server.connections import Connection
 from dynacache.server.transport import Transport
 from dynacache.types import Role

@@ -8,12 +8,13 @@ from random import Random
 
 import pytest
 
-from dynacache.common.datatypes.collections import Terms, inspect, perform
-from dynacache.common.datatypes.members import Call
 from dynacache.common.datatypes.operations import OPERATIONS
-from dynacache.common.datatypes.sorted_views import SortedViews
-from dynacache.common.events import Note
 from dynacache.common.versioning.actors import ActorIssuer
+from dynacache.core.datatypes.collections import Terms, inspect, perform
+from dynacache.core.datatypes.implementations import IMPLEMENTATIONS
+from dynacache.core.datatypes.members import Call
+from dynacache.core.datatypes.sorted_views import SortedViews
+from dynacache.core.events import Note
 from dynacache.server import collector
 from dynacache.server.collector import FULL_INTERVAL_S, YOUNG_THRESHOLD, FullCollections, calm
 from tests.core.storage.builders import START_MS, table_of
@@ -109,11 +110,11 @@ def count_visits(write, items, read):
     def visited_after(added):
         for key in added:
             record = perform(
-                None, key, write.type_code, write.operate, write.check([items]), issuer=ActorIssuer(1),
+                None, key, write.type_code, IMPLEMENTATIONS[write.number], write.check([items]), issuer=ActorIssuer(1),
                 time=call.time, now_ms=START_MS, terms=Terms(tags=(b"t",)), random=call.random, sorted_views=views,
             ).local  # fmt: skip
             table.insert(0, key, record, queue)
-            assert inspect(record, key, read.type_code, read.operate, read.check([]), call, views)
+            assert inspect(record, key, read.type_code, IMPLEMENTATIONS[read.number], read.check([]), call, views)
         gc.collect(0)
         gc.collect(1)
         return len(gc.get_referents(*gc.get_objects()))

@@ -10,7 +10,10 @@ import pytest
 import trio
 
 from dynacache.common.entropy import monotonic_now
-from dynacache.common.events import (
+from dynacache.common.wire.codec import frame_of_messages
+from dynacache.common.wire.messages import DONE, FRAME_LIMIT_BYTES, GET, PING, PONG, VALUE
+from dynacache.config import NetworkConfig
+from dynacache.core.events import (
     Blocked,
     Close,
     Connected,
@@ -22,9 +25,6 @@ from dynacache.common.events import (
     Note,
     Writable,
 )
-from dynacache.common.wire.codec import frame_of_messages
-from dynacache.common.wire.messages import DONE, FRAME_LIMIT_BYTES, GET, PING, PONG, VALUE
-from dynacache.config import NetworkConfig
 from dynacache.server import data_loop
 from dynacache.server.connections import Connection
 from dynacache.server.data_loop import SWEEP_INTERVAL_S, THROTTLED_BYTES

@@ -7,7 +7,7 @@ import pytest
 
 from dynacache.cli.bench.load.resp import encode_command
 from dynacache.common.placement.partitions import partition_of_key
-from dynacache.common.security.grants import Grant, TokenRole
+from dynacache.core.security.grants import Grant, TokenRole
 from tests.server import lockstep
 from tests.server.gateway.exchanges import request
 from tests.server.gateway.services import serve_all_protocols

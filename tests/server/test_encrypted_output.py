@@ -11,7 +11,7 @@ from dynacache.cli import main
 from dynacache.config import NetworkConfig
 from dynacache.errors import TlsFailed
 from dynacache.server.transport import Transport
-from tests.common.security.sessions import connect, load
+from tests.common.tls.sessions import connect, load
 from tests.server.pairs import never, pair, quiet
 
 LARGE = Random(0).randbytes(4_000_000)

@@ -4,9 +4,9 @@ import pytest
 import trio
 
 from dynacache.common.entropy import draw_nonce
-from dynacache.common.events import Message
 from dynacache.common.wire.handshake import Initiator
 from dynacache.common.wire.messages import BIRTH, ERROR, TOPOLOGY
+from dynacache.core.events import Message
 from dynacache.errors import AuthenticationFailed, ConnectionLost, NotReady, ProtocolError
 from dynacache.server.exchange import ask, dial
 from dynacache.types import Role

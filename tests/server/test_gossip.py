@@ -7,7 +7,7 @@ from contextlib import closing
 import pytest
 import trio
 
-from dynacache.common.events import DatagramReceived
+from dynacache.core.events import DatagramReceived
 from dynacache.server.gossip import DATAGRAM_LIMIT, GossipSocket
 from dynacache.server.listener import bind
 

@@ -9,7 +9,7 @@ import time
 
 import pytest
 
-from dynacache.common.events import Note
+from dynacache.core.events import Note
 from dynacache.server.logs import LogWriter
 
 

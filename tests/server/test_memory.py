@@ -9,8 +9,8 @@ from typing import Any
 import attrs
 import pytest
 
-from dynacache.common.events import Note
 from dynacache.config import Config, HintConfig, MemoryConfig
+from dynacache.core.events import Note
 from dynacache.errors import InvalidOption
 from dynacache.server.memory import (
     TRIM_NOTICE_S,

@@ -11,11 +11,11 @@ import pytest
 import trio
 
 from dynacache.common.entropy import draw_nonce, monotonic_now
-from dynacache.common.events import Connected, Disconnected, Effects, Note
 from dynacache.common.wire.deadlines import LINK_SILENCE_LIMIT_S
 from dynacache.common.wire.handshake import Initiator
 from dynacache.common.wire.messages import DONE, GET
 from dynacache.config import NetworkConfig
+from dynacache.core.events import Connected, Disconnected, Effects, Note
 from dynacache.errors import ConnectionLost
 from dynacache.server.access import Access
 from dynacache.server.peer_links import BACKOFF_FIRST_S, BACKOFF_LIMIT_S, PeerLinks, backoff_s

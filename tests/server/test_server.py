@@ -9,12 +9,12 @@ import attrs
 import pytest
 import trio
 
-from dynacache.common.events import Halt
 from dynacache.common.placement.table import MemberState
 from dynacache.common.wire.handshake import Initiator
 from dynacache.common.wire.messages import DONE, GET, SET, TOPOLOGY, VALUE
 from dynacache.config import ClusterConfig, Config, NetworkConfig
 from dynacache.core.cluster.bootstrap.core import Bootstrap
+from dynacache.core.events import Halt
 from dynacache.errors import (
     AddressInUse,
     AuthenticationFailed,

@@ -7,11 +7,11 @@ import socket
 import pytest
 
 from dynacache.common.entropy import monotonic_now
-from dynacache.common.events import NATIVE_ROUTING
 from dynacache.common.wire.messages import HAPPENED, SET, VALUE
 from dynacache.config import NetworkConfig
 from dynacache.core.admission.core import Admission
 from dynacache.core.admission.reply_sizes import ReplySizes
+from dynacache.core.events import NATIVE_ROUTING
 from dynacache.server.transport import Transport
 from tests.fake_cluster import FakeCluster
 from tests.server.pairs import never

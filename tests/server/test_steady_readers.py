@@ -6,9 +6,9 @@ import sys
 import pytest
 
 from dynacache.common.entropy import monotonic_now
-from dynacache.common.events import NATIVE_ROUTING
 from dynacache.config import NetworkConfig
 from dynacache.core.admission.core import Admission
+from dynacache.core.events import NATIVE_ROUTING
 from dynacache.server.transport import Transport
 from tests.server.pairs import never, quiet
 

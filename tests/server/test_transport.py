@@ -9,12 +9,12 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from dynacache.common.entropy import draw_nonce, monotonic_now
-from dynacache.common.events import Connected, Disconnected, Message, Note
 from dynacache.common.wire.codec import frame_of_messages
 from dynacache.common.wire.framing import FrameReader
 from dynacache.common.wire.handshake import Acceptor, Initiator
 from dynacache.common.wire.messages import DONE, ERROR, GET, PROOF
 from dynacache.config import NetworkConfig
+from dynacache.core.events import Connected, Disconnected, Message, Note
 from dynacache.errors import (
     AuthenticationFailed,
     ClusterMismatch,

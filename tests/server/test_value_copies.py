@@ -6,10 +6,10 @@ from random import Random
 
 import pytest
 
-from dynacache.common.datatypes.reading import read
-from dynacache.common.versioning.records import packed
+from dynacache.core.datatypes.reading import read
 from dynacache.core.persistence.snapshot import snapshot_slices
 from dynacache.core.storage.memory.workspace import Use, Workspace
+from dynacache.core.versioning.records import packed
 from dynacache.errors import WrongType
 from dynacache.server.transport import Transport
 from tests.core.persistence.lone import Lone, disk_of, files_of

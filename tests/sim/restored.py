@@ -10,8 +10,8 @@ from typing import Any
 import attrs
 
 from dynacache.common.versioning.kernel import BLIND, EXPIRED, TOMBSTONE
-from dynacache.common.versioning.records import last_write_wins
 from dynacache.core.coordinator.read.operation import ReadOperation
+from dynacache.core.versioning.records import last_write_wins
 from sim.checkers.case import Case
 from sim.directed.script import Script
 from tests.sim.planted.bug import Bug, Patch

@@ -10,13 +10,14 @@ from typing import Any
 
 import attrs
 
-from dynacache.common.datatypes.collections import Terms, inspect, perform
-from dynacache.common.datatypes.members import Call
 from dynacache.common.datatypes.operations import OPERATIONS
-from dynacache.common.datatypes.sorted_views import SortedViews
 from dynacache.common.versioning.actors import ActorIssuer
-from dynacache.common.versioning.records import packed
-from dynacache.common.versioning.records.context import make_context, parse_context
+from dynacache.core.datatypes.collections import Terms, inspect, perform
+from dynacache.core.datatypes.implementations import IMPLEMENTATIONS
+from dynacache.core.datatypes.members import Call
+from dynacache.core.datatypes.sorted_views import SortedViews
+from dynacache.core.versioning.records import packed
+from dynacache.core.versioning.records.context import make_context, parse_context
 from dynacache.types import Level
 from sim.faults.schedule import Fault
 from sim.options import Options
@@ -209,7 +210,7 @@ class Story:
         self.ticks += 1
         operation = next(each for each in OPERATIONS.values() if each.name == call)
         time, now_ms, held = (self.now_ms() << 16) + self.ticks, self.now_ms(), self.held.get((node, KEY))
-        about = held, KEY, operation.type_code, operation.operate, operation.check(list(given))
+        about = held, KEY, operation.type_code, IMPLEMENTATIONS[operation.number], operation.check(list(given))
         if not operation.writes:
             return inspect(*about, Call(time, now_ms, 1, None, Random(1)), SortedViews.standalone()), None
         performed = perform(

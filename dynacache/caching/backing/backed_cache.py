@@ -29,10 +29,10 @@ from dynacache.caching.results.codec import encode_result, set_encoded
 from dynacache.caching.results.entries import PENDING
 from dynacache.client.bulk.multi_key import raise_failed
 from dynacache.client.calls import Call
-from dynacache.client.encoding.values import Key
 from dynacache.client.options import Duration
 from dynacache.client.requests import LevelName, Requests
 from dynacache.client.steps import Invoke, Runtime, Steps
+from dynacache.common.encoding.values import Key
 from dynacache.common.wire.messages import FLAG_METADATA, FLAG_NO_PAYLOAD, VALUE
 from dynacache.common.wire.metadata import META_CONTEXT, META_PREVIOUS, META_TAGS
 from dynacache.common.wire.requests import RESULT_AT, field_of

@@ -28,9 +28,9 @@ from dynacache.caching.io import blocking
 from dynacache.caching.keys.call_keys import Naming
 from dynacache.caching.loading.lookups import MISSING
 from dynacache.client.calls import Call
-from dynacache.client.encoding.values import Key
 from dynacache.client.io.blocking.client import Client
 from dynacache.client.settings import Settings
+from dynacache.common.encoding.values import Key
 from dynacache.common.imports import IMPORTING
 from dynacache.errors import InvalidRequest
 

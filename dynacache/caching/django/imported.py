@@ -15,9 +15,9 @@ import attrs
 
 from dynacache.client import results
 from dynacache.client.calls import Call
-from dynacache.client.encoding.values import encode_item
 from dynacache.client.requests import Requests
 from dynacache.client.serializers import BUILT_IN, Codec
+from dynacache.common.encoding.values import encode_item
 from dynacache.common.wire.messages import PAYLOAD_MSGPACK, PAYLOAD_RAW
 from dynacache.common.wire.positions import VALUE_FLAGS_AT
 

@@ -5,7 +5,7 @@ import re
 from collections.abc import Callable
 from typing import Final
 
-from dynacache.client.encoding.values import Key
+from dynacache.common.encoding.values import Key
 from dynacache.common.wire.messages import USER_KEY_LIMIT_BYTES
 from dynacache.errors import InvalidRequest
 

@@ -26,8 +26,6 @@ from dynacache.caching.loading.near_hits import peek
 from dynacache.caching.loading.policy import LoadOptions, Policy
 from dynacache.client.bindings import Awaited, bind
 from dynacache.client.calls import Call
-from dynacache.client.encoding.tags import shortened
-from dynacache.client.encoding.values import Key
 from dynacache.client.io.asynchronous.cancellation import uninterrupted
 from dynacache.client.io.asynchronous.driver import awaited, perform_in_task
 from dynacache.client.io.asynchronous.session import AsyncSession
@@ -35,6 +33,8 @@ from dynacache.client.io.asynchronous.waiting import marked_async
 from dynacache.client.io.blocking.driver import perform_here
 from dynacache.client.requests import Requests
 from dynacache.client.steps import Invoke, Runtime, Shielded, Sleep, Steps
+from dynacache.client.tags import shortened
+from dynacache.common.encoding.values import Key
 from dynacache.common.entropy import wall_ms_now
 from dynacache.common.wire.messages import USER_KEY_LIMIT_BYTES
 from dynacache.errors import InvalidRequest, Overloaded, UnavailableError

@@ -12,12 +12,12 @@ from dynacache.caching.loading.lookups import MISSING, fresh_result, read_of
 from dynacache.caching.loading.policy import Policy
 from dynacache.caching.transactions.tracking import UNSETTLED
 from dynacache.client.calls import Call
-from dynacache.client.encoding.values import Key, encode_key
 from dynacache.client.io import hooks
 from dynacache.client.io.blocking.session import BlockingSession
 from dynacache.client.requests import Requests
 from dynacache.client.retries import first_timeout_ms
 from dynacache.common import fast_paths
+from dynacache.common.encoding.values import Key, encode_key
 from dynacache.common.placement.partitions import key_hash
 from dynacache.common.wire.leases import CLAIM_IF_MISSING
 from dynacache.common.wire.messages import GET

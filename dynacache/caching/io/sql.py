@@ -17,7 +17,7 @@ from typing import Any, ClassVar, Final, Self, TypeVar
 
 from dynacache.caching.backing.stores import Change, RowRefused
 from dynacache.caching.results.builtin_types import encode_exact
-from dynacache.client.encoding.values import decode_value, listed
+from dynacache.common.encoding.values import decode_value, listed
 from dynacache.errors import InvalidRequest
 
 __all__ = ["SqlStore"]

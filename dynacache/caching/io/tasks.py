@@ -9,7 +9,6 @@ from dynacache.caching.io.runtime import LOG, RealRuntime
 from dynacache.caching.io.threads import BlockingRuntime
 from dynacache.caching.loading.load import MISSING
 from dynacache.client.calls import Call
-from dynacache.client.encoding.values import Key
 from dynacache.client.io.asynchronous.background import Background, current_loop, is_stopped
 from dynacache.client.io.asynchronous.driver import Run, perform_in_task
 from dynacache.client.io.asynchronous.threads import SharedEvent, Workers
@@ -17,6 +16,7 @@ from dynacache.client.io.asynchronous.waiting import load_backend
 from dynacache.client.io.blocking.session import BlockingSession
 from dynacache.client.io.pool import Pool
 from dynacache.client.steps import Invoke, Steps
+from dynacache.common.encoding.values import Key
 
 T = TypeVar("T")
 

@@ -26,10 +26,10 @@ from dynacache.caching.keys.name_collisions import Namesakes, claim, script_dige
 from dynacache.caching.keys.templates import Template
 from dynacache.caching.keys.wrappers import ShiftCheck, may_shift_arguments
 from dynacache.caching.loading.lifecycle import is_cancellation
-from dynacache.client.encoding.tags import shortened, tags_field
-from dynacache.client.encoding.values import Key, encode_key, listed
 from dynacache.client.functions import Functions
+from dynacache.client.tags import shortened, tags_field
 from dynacache.common import fast_paths
+from dynacache.common.encoding.values import Key, encode_key, listed
 from dynacache.common.wire.messages import USER_KEY_LIMIT_BYTES
 from dynacache.errors import InvalidRequest
 from dynacache.types import TAGS_LIMIT

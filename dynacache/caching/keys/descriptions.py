@@ -22,9 +22,9 @@ from uuid import UUID
 import attrs
 
 from dynacache.caching.bytecode import assigned_attributes
-from dynacache.client.encoding.extensions import unfrozen
-from dynacache.client.encoding.stored_names import FORMER_MODULES
-from dynacache.client.encoding.values import DEPTH_LIMIT
+from dynacache.client.stored_names import FORMER_MODULES
+from dynacache.common.encoding.extensions import unfrozen
+from dynacache.common.encoding.values import DEPTH_LIMIT
 from dynacache.errors import InvalidRequest
 
 SCRIPT_MODULES: Final = ("__main__", "__mp_main__")

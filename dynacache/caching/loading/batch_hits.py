@@ -8,10 +8,10 @@ from dynacache.caching.loading.near_hits import peek
 from dynacache.caching.loading.policy import Policy
 from dynacache.caching.results.codec import decode_result, has_other_shape
 from dynacache.client.calls import Call, call_of
-from dynacache.client.encoding.values import Key, encode_keys
 from dynacache.client.requests import Requests
 from dynacache.client.steps import Runtime, Steps
 from dynacache.common import fast_paths
+from dynacache.common.encoding.values import Key, encode_keys
 from dynacache.common.wire.messages import GET_HITS, HITS, HITS_LIMIT_KEYS
 from dynacache.common.wire.requests import build, field_of
 from dynacache.errors import ProtocolError

@@ -23,9 +23,9 @@ from dynacache.caching.loading.lookups import IN_BATCH, MISSING, max_wait_s, pol
 from dynacache.caching.loading.policy import Policy
 from dynacache.caching.transactions.enclosing import Enclosing
 from dynacache.caching.transactions.tracking import UNSETTLED
-from dynacache.client.encoding.values import Key, listed
 from dynacache.client.requests import Requests
 from dynacache.client.steps import Invoke, Runtime, Sleep, Steps
+from dynacache.common.encoding.values import Key, listed
 from dynacache.errors import InvalidRequest
 
 ITEMS_LIMIT: Final = 10_000

@@ -11,13 +11,13 @@ from dynacache.caching.loading.lookups import Found
 from dynacache.caching.loading.policy import Policy
 from dynacache.caching.results.codec import Encoded
 from dynacache.client.calls import Call
-from dynacache.client.encoding.compression import compress
-from dynacache.client.encoding.tags import tags_field
-from dynacache.client.encoding.values import Key
 from dynacache.client.options import level_of, ttl_ms_of
 from dynacache.client.plain import SET_TIMEOUT_AT
 from dynacache.client.requests import Requests
 from dynacache.client.results import read_applied
+from dynacache.client.tags import tags_field
+from dynacache.common.encoding.compression import compress
+from dynacache.common.encoding.values import Key
 from dynacache.common.wire.requests import as_fill, set_request
 from dynacache.types import Level
 

@@ -14,8 +14,8 @@ import attrs
 
 from dynacache.caching.keys.call_keys import KeyMaker
 from dynacache.caching.results.annotation_checks import Expectation
-from dynacache.client.encoding.values import Key
 from dynacache.client.steps import CachedCall
+from dynacache.common.encoding.values import Key
 
 _SESSIONS: Final = ("Session", "AsyncSession", "scoped_session", "async_scoped_session")
 

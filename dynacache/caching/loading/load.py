@@ -48,11 +48,11 @@ from dynacache.caching.transactions.enclosing import Enclosing, PlainValue
 from dynacache.caching.transactions.held import HeldResult, Reason, Tally
 from dynacache.caching.transactions.tracking import UNSETTLED, leave_all
 from dynacache.client.calls import Call
-from dynacache.client.encoding.tags import tags_field
-from dynacache.client.encoding.values import Key, encode_key
 from dynacache.client.requests import Requests
 from dynacache.client.steps import Invoke, Runtime, Steps
+from dynacache.client.tags import tags_field
 from dynacache.common import fast_paths
+from dynacache.common.encoding.values import Key, encode_key
 from dynacache.common.versioning.fill_times import backdated
 from dynacache.common.wire.leases import CLAIM_IF_MISSING, PAUSE, SHARE
 from dynacache.common.wire.requests import field_of

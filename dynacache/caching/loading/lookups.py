@@ -17,12 +17,12 @@ from dynacache.caching.results.codec import OtherShape, decode_result, has_other
 from dynacache.caching.results.entries import PENDING, VARIANT_LIFETIME_S, recorded_freshness, variant_key
 from dynacache.caching.transactions.enclosing import Enclosing
 from dynacache.client.calls import Call
-from dynacache.client.encoding.values import Key, encode_key
 from dynacache.client.requests import Requests
 from dynacache.client.results import Reply
 from dynacache.client.serializers import Codec
 from dynacache.client.steps import Event, Runtime, Sleep, Steps
 from dynacache.client.summaries import Reread
+from dynacache.common.encoding.values import Key, encode_key
 from dynacache.common.versioning.hybrid_clock import COUNTER_BITS
 from dynacache.common.versioning.marks import make_mark, parse_mark
 from dynacache.common.wire.leases import CLAIM_ALWAYS, CLAIM_FALLBACK, CLAIM_IF_MISSING, CLAIM_STALE

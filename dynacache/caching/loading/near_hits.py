@@ -12,9 +12,9 @@ from dynacache.caching.results.codec import (
 )
 from dynacache.caching.results.entries import recorded_freshness
 from dynacache.caching.transactions.tracking import UNSETTLED, is_awaiting_commit
-from dynacache.client.encoding.values import Key, encode_key
 from dynacache.client.near import UNDECODED
 from dynacache.client.requests import Requests
+from dynacache.common.encoding.values import Key, encode_key
 from dynacache.errors import ProtocolError
 
 

@@ -20,7 +20,7 @@ import attrs
 from dynacache.caching.annotations import evaluated, field_annotation, own_annotations, signature_of
 from dynacache.caching.bytecode import assigned_attributes
 from dynacache.caching.keys.descriptions import is_model, is_record, name_of
-from dynacache.client.encoding.extensions import unfrozen
+from dynacache.common.encoding.extensions import unfrozen
 
 
 def result_digest(function: Any) -> bytes:

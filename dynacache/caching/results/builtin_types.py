@@ -10,9 +10,9 @@ from typing import Any, Final
 
 import msgpack
 
-from dynacache.client.encoding.extensions import unfrozen
-from dynacache.client.encoding.values import TUPLE, decode_value, encode_value, pack_checked
 from dynacache.client.serializers import BUILT_IN, Codec
+from dynacache.common.encoding.extensions import unfrozen
+from dynacache.common.encoding.values import TUPLE, decode_value, encode_value, pack_checked
 from dynacache.errors import InvalidRequest, ProtocolError
 
 _SCALARS: Final = frozenset({str, int, float, bool, type(None), bytes})

@@ -20,10 +20,10 @@ from dynacache.caching.results.entries import SHAPE, TEMPLATE
 from dynacache.caching.results.object_encoding import Shape, UnnamedClass, shape_of
 from dynacache.caching.results.typed_values import NO_ANNOTATION, TYPED_HEADER, decompressed, pack_typed
 from dynacache.client.calls import Call
-from dynacache.client.encoding.values import Key, decode_value, is_too_large
 from dynacache.client.requests import Requests
 from dynacache.client.results import Written
 from dynacache.client.serializers import BUILT_IN, Codec
+from dynacache.common.encoding.values import Key, decode_value, is_too_large
 from dynacache.common.wire.messages import PAYLOAD_COMPRESSED, PAYLOAD_MSGPACK, PAYLOAD_RAW
 from dynacache.errors import InvalidRequest, ProtocolError
 

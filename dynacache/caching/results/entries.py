@@ -20,8 +20,8 @@ import re
 from collections.abc import Sequence
 from typing import Final
 
-from dynacache.client.encoding.tags import shortened
-from dynacache.client.encoding.values import Key
+from dynacache.client.tags import shortened
+from dynacache.common.encoding.values import Key
 from dynacache.common.wire.messages import USER_KEY_LIMIT_BYTES
 
 PENDING: Final = b"write-behind:"

@@ -23,9 +23,9 @@ from dynacache.caching.results.annotation_checks import check_for
 from dynacache.caching.results.annotation_outlines import Outline, declared_classes, is_standard
 from dynacache.caching.results.object_state import CONTAINERS, Form, form_of
 from dynacache.caching.results.pydantic_models import Adapter, LosesRelationships
-from dynacache.client.encoding.extensions import EXTENDED_TYPES, decode_extension, unfrozen
-from dynacache.client.encoding.subclasses import as_base
-from dynacache.client.encoding.values import check_least_size, pack_checked
+from dynacache.common.encoding.extensions import EXTENDED_TYPES, decode_extension, unfrozen
+from dynacache.common.encoding.subclasses import as_base
+from dynacache.common.encoding.values import check_least_size, pack_checked
 
 _STATE: Final = 20
 """The extension type of the marker before an object's state."""

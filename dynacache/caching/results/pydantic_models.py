@@ -16,8 +16,8 @@ from typing import Any, Final
 
 from dynacache.caching.keys.descriptions import PLAIN, attributes_of, zone_of
 from dynacache.caching.results.builtin_types import encode_exact
-from dynacache.client.encoding.extensions import EXTENDED_TYPES, unfrozen
-from dynacache.client.encoding.values import decode_value
+from dynacache.common.encoding.extensions import EXTENDED_TYPES, unfrozen
+from dynacache.common.encoding.values import decode_value
 from dynacache.common.imports import IMPORTING
 
 _SCALARS: Final = PLAIN | set(EXTENDED_TYPES)

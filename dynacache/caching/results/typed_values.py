@@ -19,9 +19,9 @@ from dynacache.caching.keys.descriptions import PLAIN, is_record, stored_attribu
 from dynacache.caching.results.annotation_outlines import Outline
 from dynacache.caching.results.builtin_types import encode_exact
 from dynacache.caching.results.object_encoding import Shape, is_scalar_enum, shape_of
-from dynacache.client.encoding.extensions import TYPED
-from dynacache.client.encoding.values import DEPTH_LIMIT, decode_value, is_too_large, pack_checked
 from dynacache.client.serializers import Codec
+from dynacache.common.encoding.extensions import TYPED
+from dynacache.common.encoding.values import DEPTH_LIMIT, decode_value, is_too_large, pack_checked
 from dynacache.common.wire.messages import PAYLOAD_COMPRESSED, PAYLOAD_MSGPACK, PAYLOAD_RAW
 from dynacache.errors import InvalidRequest, ProtocolError
 

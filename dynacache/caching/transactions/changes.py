@@ -18,8 +18,8 @@ import attrs
 
 from dynacache.caching.transactions.rounds import TrackedClient
 from dynacache.client.calls import Call
-from dynacache.client.encoding.values import encode_value
 from dynacache.common.datatypes.register import number_of
+from dynacache.common.encoding.values import encode_value
 from dynacache.common.namespaces.names import split
 from dynacache.common.wire.marker_names import FLUSH, PATTERN, TAG
 from dynacache.common.wire.messages import PAYLOAD_FLAGS, PAYLOAD_SLIDING

@@ -1,1 +1,1 @@
-"""Backup, restore and import from Redis. They run in the CLI, as clients; nodes use only ``common.backup``."""
+"""Backup, restore and import from Redis. They run in the CLI, as clients; nodes use only ``core.backup``."""

@@ -29,7 +29,7 @@ from dynacache.cli.backup.format import (
     unpack_manifest,
 )
 from dynacache.cli.backup.targets import Target
-from dynacache.common.backup.entries import unpack_entry
+from dynacache.core.backup.entries import unpack_entry
 from dynacache.errors import InvalidRequest
 
 ID: Final = re.compile(r"\d{8}T\d{9}Z-[0-9a-f]{6}")

@@ -20,12 +20,9 @@ from dynacache.cli.backup.format import Chunk, Item, Manifest
 from dynacache.cli.backup.tokens import read_tokens
 from dynacache.client.calls import Call
 from dynacache.client.results import Reply
-from dynacache.common.backup.entries import ENTRY_LIMIT_BYTES, PLAIN, Entry, Value
-from dynacache.common.backup.records import packed_entry_of
 from dynacache.common.namespaces.names import DEFAULT, is_misescaped, qualify, split, user_key, without_factor
 from dynacache.common.parsing import Address
 from dynacache.common.versioning.hybrid_clock import milliseconds, timestamp_at
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire.cursors import pack_cursor, unpack_cursor
 from dynacache.common.wire.messages import (
     FLAG_EXPORT,
@@ -47,6 +44,9 @@ from dynacache.common.wire.positions import (
     VALUE_PAYLOAD_AT,
 )
 from dynacache.common.wire.requests import RESULT_AT
+from dynacache.core.backup.entries import ENTRY_LIMIT_BYTES, PLAIN, Entry, Value
+from dynacache.core.backup.records import packed_entry_of
+from dynacache.core.versioning.records import packed
 from dynacache.errors import (
     DynacacheError,
     InvalidRequest,

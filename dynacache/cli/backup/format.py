@@ -15,9 +15,9 @@ import attrs
 import msgpack
 from attrs.validators import and_, deep_iterable, deep_mapping, ge, instance_of, lt, matches_re
 
-from dynacache.common.backup.entries import ENTRY_LIMIT_BYTES
 from dynacache.common.namespaces.names import check_name
 from dynacache.common.wire.messages import USER_KEY_LIMIT_BYTES
+from dynacache.core.backup.entries import ENTRY_LIMIT_BYTES
 from dynacache.errors import InvalidRequest
 
 FORMAT: Final = 1

@@ -11,14 +11,14 @@ from dynacache.cli.backup.format import Item
 from dynacache.cli.backup.survival import Survival
 from dynacache.client.calls import Call
 from dynacache.client.results import Reply
-from dynacache.common.backup.entries import unpack_entry
-from dynacache.common.backup.restoring import DELETED, EXPIRED, KEPT, RESTORED, UNSURE
 from dynacache.common.entropy import wall_ms_now
 from dynacache.common.namespaces.names import qualify
 from dynacache.common.namespaces.settings import NEVER_MS
 from dynacache.common.versioning.hybrid_clock import milliseconds
 from dynacache.common.wire.messages import DONE, RESTORE, SET
 from dynacache.common.wire.requests import RESULT_AT, build
+from dynacache.core.backup.entries import unpack_entry
+from dynacache.core.backup.restoring import DELETED, EXPIRED, KEPT, RESTORED, UNSURE
 from dynacache.errors import DynacacheError, PermissionDenied, RequestError
 from dynacache.types import Level, MissReason, WriteCondition
 

@@ -6,8 +6,8 @@ from typing import Any, Final
 
 from dynacache.cli.backup.loader import REFUSED, Loader
 from dynacache.cli.output import Result, format_key, plural
-from dynacache.common.backup.restoring import DELETED, EXPIRED, INVALIDATED, KEPT, RESTORED, UNSURE
 from dynacache.common.namespaces.names import check_name
+from dynacache.core.backup.restoring import DELETED, EXPIRED, INVALIDATED, KEPT, RESTORED, UNSURE
 from dynacache.errors import DynacacheError
 
 SKIPPED: Final = {

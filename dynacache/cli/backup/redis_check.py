@@ -10,15 +10,15 @@ from dynacache.cli.backup.cluster import STRONG, Cluster
 from dynacache.cli.backup.format import Item
 from dynacache.cli.backup.redis_source import Destination, RedisSource, Skipped
 from dynacache.cli.output import plural
-from dynacache.common.backup.entries import Entry, unpack_entry
 from dynacache.common.datatypes.operations import LIST
 from dynacache.common.formatting import format_bytes
-from dynacache.common.versioning.collections.cells import CELL_BYTES
 from dynacache.common.wire.limits import STRONG_VALUE_LIMIT_BYTES
 from dynacache.common.wire.messages import VALUE_LIMIT_BYTES
+from dynacache.core.backup.entries import Entry, unpack_entry
 from dynacache.core.observability.conditions import colocation_command, database_of
 from dynacache.core.redis import commands as _handlers  # noqa: F401  (they fill the command table)
 from dynacache.core.redis.table import COMMANDS, UNSUPPORTED
+from dynacache.core.versioning.collections.cells import CELL_BYTES
 
 _LIBRARIES: Final = {
     b"_kombu.binding.": "Celery",

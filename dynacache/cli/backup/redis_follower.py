@@ -17,10 +17,10 @@ from dynacache.cli.backup.format import Item
 from dynacache.cli.backup.loader import Loader
 from dynacache.cli.backup.redis_changes import ChangeFeed, change_feed
 from dynacache.cli.backup.redis_source import GONE, PAGE_COUNT, Destination, RedisSource, Skipped, read_keys
-from dynacache.common.backup.restoring import EXPIRED, KEPT, RESTORED
 from dynacache.common.namespaces.names import qualify
 from dynacache.common.wire.messages import USER_KEY_LIMIT_BYTES
 from dynacache.common.wire.patterns import compile_pattern
+from dynacache.core.backup.restoring import EXPIRED, KEPT, RESTORED
 
 _ROUND_S: Final = 0.1
 """A round of copying begins at most this often, so a hot key is not copied for each of its changes."""

@@ -16,11 +16,11 @@ from urllib.parse import urlsplit
 import attrs
 
 from dynacache.cli.backup.format import Item
-from dynacache.common.backup.entries import ENTRY_LIMIT_BYTES, PLAIN, Entry, Member, Value
 from dynacache.common.datatypes.operations import HASH, LIST, SET, SORTED_SET
 from dynacache.common.versioning.encoding import pack
 from dynacache.common.versioning.kernel import RAW
 from dynacache.common.wire.messages import USER_KEY_LIMIT_BYTES, VALUE_LIMIT_BYTES
+from dynacache.core.backup.entries import ENTRY_LIMIT_BYTES, PLAIN, Entry, Member, Value
 from dynacache.core.redis.mapping import stored_element, stored_member
 from dynacache.errors import AuthenticationFailed, InvalidOption, UnavailableError
 

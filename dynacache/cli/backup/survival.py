@@ -12,8 +12,8 @@ import attrs
 
 from dynacache.cli.backup.cluster import Cluster
 from dynacache.cli.backup.format import Item
-from dynacache.common.backup.entries import unpack_entry
 from dynacache.common.namespaces.names import qualify
+from dynacache.core.backup.entries import unpack_entry
 from dynacache.types import MissReason
 
 SAMPLE_COUNT: Final = 1_000

@@ -4,7 +4,7 @@ from collections.abc import Iterable
 from typing import Any, Final
 
 from dynacache.cli.backup.cluster import Cluster
-from dynacache.common.security.grants import parse_grant
+from dynacache.core.security.grants import parse_grant
 from dynacache.errors import InvalidRequest
 
 _DESCRIPTION: Final = ("id", "source", "created_ms")

@@ -41,7 +41,7 @@ class Credentials:
 @contextlib.contextmanager
 def temporary_credentials(hosts: Sequence[str] = ("127.0.0.1",)) -> Iterator[Credentials]:
     """Create the files for the length of a block, with one certificate for all hosts."""
-    from dynacache.common.security.tls.authority import Authority  # loads `cryptography`
+    from dynacache.common.tls.authority import Authority  # loads `cryptography`
 
     with tempfile.TemporaryDirectory() as name:
         folder = Path(name)

@@ -5,9 +5,9 @@ from random import Random
 from dynacache.common.placement.partitions import key_hash, partition_of
 from dynacache.common.versioning.actors import ActorIssuer
 from dynacache.common.versioning.hybrid_clock import milliseconds
-from dynacache.common.versioning.records import packed
 from dynacache.config import StorageSettings
 from dynacache.core.storage.engine import Engine
+from dynacache.core.versioning.records import packed
 
 START_MS = 1_700_000_000_000
 """The wall clock when a store is created."""

@@ -27,8 +27,8 @@ from dynacache.cli.members import warn_of_missing_addresses
 from dynacache.cli.options import LEVEL, Flag, OutputOption, check_minimum
 from dynacache.cli.output import EXIT_NOT_FOUND, Result, Table, plural, show
 from dynacache.cli.progress import progress_bar
-from dynacache.common.backup.restoring import DELETED, INVALIDATED, RESTORED, UNSURE
 from dynacache.common.formatting import format_bytes, format_duration, format_timestamp
+from dynacache.core.backup.restoring import DELETED, INVALIDATED, RESTORED, UNSURE
 from dynacache.errors import DynacacheError
 from dynacache.types import Level
 

@@ -16,10 +16,10 @@ from dynacache.cli.output import Result, Table, format_cell, plural
 from dynacache.cli.room import planned_changes, room_warnings
 from dynacache.common.formatting import format_bytes
 from dynacache.common.parsing import format_address
-from dynacache.common.placement import plan as planner
 from dynacache.common.placement.identity import location, shortened, split_location
-from dynacache.common.placement.plan import ChangeKind, Plan, PlannedChange
 from dynacache.common.placement.table import MemberTable
+from dynacache.core.placement import plan as planner
+from dynacache.core.placement.plan import ChangeKind, Plan, PlannedChange
 from dynacache.errors import (
     InvalidOption,
 )

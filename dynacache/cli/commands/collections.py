@@ -13,9 +13,9 @@ from cyclopts import App, Parameter, Token
 from dynacache.cli.command import Context, key_command
 from dynacache.cli.options import Flag, LevelOption, TagOption, TtlOption, parse_json
 from dynacache.cli.output import EXIT_NOT_FOUND, Result, Table, format_value, lines_result, value_result
-from dynacache.client.encoding.members import Member
 from dynacache.client.handles import bitmaps, counters, hashes, hyperloglogs, lists, sets, sorted_sets
 from dynacache.client.handles.base import Writing
+from dynacache.common.encoding.members import Member
 
 _NOTHING: Final = object()
 """Passed as ``default``, to tell a missing value from a stored None."""

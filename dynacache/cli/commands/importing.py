@@ -22,9 +22,9 @@ from dynacache.cli.database_zero import database_zero
 from dynacache.cli.options import Flag, encode_key
 from dynacache.cli.output import Result, format_key, plural
 from dynacache.cli.progress import progress_bar
-from dynacache.common.backup.restoring import KEPT, RESTORED
 from dynacache.common.entropy import wall_ms_now
 from dynacache.common.formatting import format_bytes
+from dynacache.core.backup.restoring import KEPT, RESTORED
 from dynacache.core.redis.mapping import namespace_of_database
 from dynacache.errors import DynacacheError, InvalidOption
 

@@ -17,8 +17,8 @@ from dynacache.server.credential_files import read_secrets
 from dynacache.server.memory_limits import parse_memory, within_cgroup
 
 if TYPE_CHECKING:
-    from dynacache.common.events import Note
     from dynacache.config import Config
+    from dynacache.core.events import Note
 
 
 @Parameter(name="*")

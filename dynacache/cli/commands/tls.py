@@ -9,7 +9,7 @@ from cyclopts import App
 
 from dynacache.cli.options import OutputOption, Repeated
 from dynacache.cli.output import Result, Table, show
-from dynacache.common.security.tls.authority import AUTHORITY_DAYS, Authority, subject_name
+from dynacache.common.tls.authority import AUTHORITY_DAYS, Authority, subject_name
 from dynacache.errors import InvalidOption
 
 _LOOPBACK = ("localhost", "127.0.0.1", "::1")

@@ -15,10 +15,10 @@ from dynacache.cli.command import Context, cluster_command
 from dynacache.cli.members import report_from_all
 from dynacache.cli.options import Repeated
 from dynacache.cli.output import EXIT_NOT_FOUND, Result, Table
-from dynacache.common.security.grants import Grant, parse_grant
-from dynacache.common.security.tls.files import editing, replace_file
 from dynacache.common.text_files import read_text
+from dynacache.common.tls.files import editing, replace_file
 from dynacache.common.wire.credentials import format_token, is_token, token_id, verifier_of
+from dynacache.core.security.grants import Grant, parse_grant
 from dynacache.errors import InvalidRequest
 from dynacache.server.credential_files import read_token_file
 

@@ -9,13 +9,13 @@ from itertools import starmap
 from typing import Any, Final
 
 from dynacache.client.calls import Call
-from dynacache.client.encoding.values import Key, encode_keys, listed
 from dynacache.client.near import NearView
 from dynacache.client.options import Duration, Ttl, optional_timeout_s
 from dynacache.client.requests import LevelName, Requests
 from dynacache.client.results import Decode, read_value
 from dynacache.client.routing.backpressure import ended_busy
 from dynacache.client.steps import Steps
+from dynacache.common.encoding.values import Key, encode_keys, listed
 from dynacache.common.wire.messages import (
     GET_HITS,
     HIT_MISSED,

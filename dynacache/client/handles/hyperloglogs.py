@@ -7,11 +7,11 @@ from typing import Unpack
 
 from dynacache.client.bindings import ModeT
 from dynacache.client.calls import Call
-from dynacache.client.encoding.members import Member, encode_member
-from dynacache.client.encoding.values import Key
 from dynacache.client.handles.base import Handle, Reading, Writing, operation, results_of, returned, several
 from dynacache.client.options import Duration
 from dynacache.client.steps import Steps
+from dynacache.common.encoding.members import Member, encode_member
+from dynacache.common.encoding.values import Key
 from dynacache.common.imports import IMPORTING
 
 _plain = returned()

@@ -3,7 +3,6 @@
 from typing import cast
 
 from dynacache.client.bindings import ModeT, Styled
-from dynacache.client.encoding.values import Key
 from dynacache.client.handles.base import Executor
 from dynacache.client.handles.bitmaps import Bitmap
 from dynacache.client.handles.counters import Counter
@@ -12,6 +11,7 @@ from dynacache.client.handles.hyperloglogs import HyperLogLog
 from dynacache.client.handles.lists import List
 from dynacache.client.handles.sets import SetOf
 from dynacache.client.handles.sorted_sets import SortedSet
+from dynacache.common.encoding.values import Key
 
 
 class Typed(Styled[ModeT]):

@@ -9,12 +9,12 @@ from typing import Any
 
 from dynacache.client.bindings import ModeT, Styled, stepwise
 from dynacache.client.calls import Call
-from dynacache.client.encoding.values import Key, encode_key
 from dynacache.client.io.host import Host
 from dynacache.client.locks import Lease, lease_ms_of, wait_s_of
 from dynacache.client.options import Duration, checked_flag
 from dynacache.client.requests import Requests
 from dynacache.client.steps import Invoke, Shielded, Sleep, Steps
+from dynacache.common.encoding.values import Key, encode_key
 from dynacache.errors import DynacacheError, InvalidRequest, LockTimeout
 
 

@@ -8,7 +8,6 @@ from typing import Any, Generic, TypeVar
 from dynacache.client.bindings import ModeT, Styled, stepwise
 from dynacache.client.calls import Call
 from dynacache.client.channels import changed_interest
-from dynacache.client.encoding.values import Key
 from dynacache.client.io.session import Session
 from dynacache.client.near import NearStore, Tracking
 from dynacache.client.options import Duration
@@ -23,6 +22,7 @@ from dynacache.client.watching import (
     patience_s,
     resubscribe_pause_s,
 )
+from dynacache.common.encoding.values import Key
 from dynacache.errors import DynacacheError
 
 ItemT = TypeVar("ItemT")

@@ -1,7 +1,1 @@
-"""The data types: plain values, counters and CRDT collections.
-
-``register``, ``counter`` and ``text`` implement plain values, and ``reading`` reads any record.
-
-``members`` defines the interface of a collection operation, and each type has its own module. ``operations`` is the
-table of all operations, and ``collections`` runs one on a record. docs/contributing.md explains how to add one.
-"""
+"""What clients know of the data types: the signatures of ``operations``, and the formats of their results."""

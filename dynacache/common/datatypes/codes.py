@@ -22,6 +22,9 @@ TYPE_NAMES: Final = {
 OFFSET_LIMIT: Final = 2**63
 """The offsets of a bitmap are below this."""
 
+CURSOR_BYTES: Final = 4
+"""The cursor of a scan is the hash of a member, and has this length."""
+
 # Sorted sets
 ONLY_NEW: Final = 1
 """Flag of ``add``: do not change existing members (NX)."""

@@ -41,21 +41,21 @@ TYPED_MODULES: Final[tuple[str, ...]] = (
     "dynacache.core.storage.snapshot",
     "dynacache.core.storage.store",
     "dynacache.core.storage.tables",
-    "dynacache.common.versioning.collections.columns",
-    "dynacache.common.versioning.collections.deltas",
-    "dynacache.common.versioning.collections.packed_pages",
-    "dynacache.common.versioning.collections.settled",
+    "dynacache.core.versioning.collections.columns",
+    "dynacache.core.versioning.collections.deltas",
+    "dynacache.core.versioning.collections.packed_pages",
+    "dynacache.core.versioning.collections.settled",
     "dynacache.common.versioning.encoding",
-    "dynacache.common.versioning.records.counters",
-    "dynacache.common.versioning.records.summaries",
-    "dynacache.common.versioning.records.writing",
+    "dynacache.core.versioning.records.counters",
+    "dynacache.core.versioning.records.summaries",
+    "dynacache.core.versioning.records.writing",
 )
 """Ordinary Python modules that take their C types from a ``.pxd`` file."""
 
 MODULES: Final[tuple[str, ...]] = (
     *TYPED_MODULES,
     "dynacache.core.storage.primitives",
-    "dynacache.common.versioning.collections.cells",
+    "dynacache.core.versioning.collections.cells",
 )
 
 LINUX_MODULES: Final[tuple[str, ...]] = (

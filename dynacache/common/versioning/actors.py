@@ -8,7 +8,7 @@ Two writes never share a dot. An actor lasts only while one process holds the ke
 in the record and nothing has to be remembered once the record is gone.
 
 A process never resumes an actor that came back through a merge. Later dots of that actor may exist elsewhere, and
-reusing one loses a write. tests/common/versioning/test_replicas.py demonstrates this.
+reusing one loses a write. tests/core/versioning/test_replicas.py demonstrates this.
 """
 
 from collections.abc import Mapping

@@ -190,7 +190,7 @@ _ROWS: Final = (
         dict(key=..., lease=..., level=0, timeout_ms=0, flags=0),
         _READ, keyed=True,
     ),
-    # Writes an entry of a backup (``common.backup.entries``) that began at the hybrid time ``since``. Answered by
+    # Writes an entry of a backup (``core.backup.entries``) that began at the hybrid time ``since``. Answered by
     # RESULT with the outcome, or by DONE if the condition does not hold.
     RequestType(
         kinds.RESTORE, "restore",

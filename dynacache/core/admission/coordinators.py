@@ -12,11 +12,11 @@ from typing import Final
 
 import attrs
 
-from dynacache.common.events import Message
-from dynacache.common.metadata.namespaces import Namespaces
 from dynacache.common.placement.partitions import partition_of_key
 from dynacache.common.wire.messages import BATCH, GET_HITS
 from dynacache.common.wire.requests import KEY_AT, LEVEL_AT, keys_of, only_reads
+from dynacache.core.events import Message
+from dynacache.core.metadata.namespaces import Namespaces
 from dynacache.core.node import Node
 from dynacache.core.runtime.cluster_view import ClusterView
 from dynacache.core.runtime.machines import MachineId

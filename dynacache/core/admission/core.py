@@ -32,7 +32,6 @@ from typing import Final
 
 import attrs
 
-from dynacache.common.events import ConnectionId, Message, Note, Received
 from dynacache.common.wire.busy import busy_refusal
 from dynacache.common.wire.messages import ERROR, GET, HAPPENED, STAMP, TIME, VALUE
 from dynacache.common.wire.positions import VALUE_PAYLOAD_AT
@@ -44,6 +43,7 @@ from dynacache.core.admission.request_costs import cost_of, key_count
 from dynacache.core.admission.shedding import UNDATED_PATIENCE_MS, Waited, shed
 from dynacache.core.admission.subscribers import SlowSubscribers
 from dynacache.core.coordinator.direct.runs import COST_UNIT_BYTES
+from dynacache.core.events import ConnectionId, Message, Note, Received
 from dynacache.core.runtime.costs import ARRIVING_REQUEST_COPIES, PEER_MESSAGE_COPIES
 from dynacache.core.storage.memory.workspace import Use, Workspace
 

@@ -16,7 +16,7 @@ from typing import Final
 
 import attrs
 
-from dynacache.common.events import ConnectionId
+from dynacache.core.events import ConnectionId
 from dynacache.types import NodeId
 
 TURN_COST: Final = 128

@@ -11,9 +11,9 @@ from typing import Any, Final
 from dynacache.common.datatypes.arguments import ITEMS_LIMIT
 from dynacache.common.datatypes.listings import MEMBER_OVERHEAD_BYTES
 from dynacache.common.datatypes.operations import PAGED_COUNT_AT, Operation, Reply
-from dynacache.common.datatypes.visible_members import SCAN_BYTES
-from dynacache.common.versioning.collections.pages import PAGE_BYTES, Pages
-from dynacache.common.versioning.collections.record import Collected, member_count, unpacked_bytes
+from dynacache.core.datatypes.visible_members import SCAN_BYTES
+from dynacache.core.versioning.collections.pages import PAGE_BYTES, Pages
+from dynacache.core.versioning.collections.record import Collected, member_count, unpacked_bytes
 
 FRAMING_BYTES: Final = 10
 """What a member takes in a reply besides its content."""

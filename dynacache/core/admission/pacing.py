@@ -23,13 +23,13 @@ from typing import Final, NamedTuple
 
 import attrs
 
-from dynacache.common.events import ConnectionId, Message
 from dynacache.common.wire.messages import GET_HITS
 from dynacache.common.wire.requests import RID_AT, only_reads
 from dynacache.core.admission.coordinators import Coordinators, NoCoordinators
 from dynacache.core.admission.lanes import Credit, Lane
 from dynacache.core.admission.ports import Connection
 from dynacache.core.admission.request_costs import cost_of, costs_in, key_count
+from dynacache.core.events import ConnectionId, Message
 
 DIRECT_CREDIT: Final = 1024
 INTERACTIVE_MESSAGES: Final = 5

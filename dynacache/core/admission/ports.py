@@ -3,9 +3,9 @@
 from collections.abc import Callable, Mapping
 from typing import Any, Final, Protocol, TypeVar
 
-from dynacache.common.events import ConnectionId, Message, Note
 from dynacache.common.wire.framing import FrameReader
 from dynacache.config import NetworkConfig
+from dynacache.core.events import ConnectionId, Message, Note
 
 T = TypeVar("T")
 

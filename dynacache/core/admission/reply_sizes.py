@@ -12,8 +12,6 @@ import attrs
 
 from dynacache.common.datatypes.arguments import ITEMS_LIMIT
 from dynacache.common.datatypes.operations import BITMAP, OPERATIONS, Reply
-from dynacache.common.events import Message
-from dynacache.common.metadata.namespaces import Namespaces
 from dynacache.common.placement.partitions import key_hash, partition_of_key
 from dynacache.common.wire.messages import (
     BATCH,
@@ -43,6 +41,8 @@ from dynacache.common.wire.requests import (
 )
 from dynacache.core.admission.member_sizes import FRAMING_BYTES, reply_bytes
 from dynacache.core.coordinator.request.locality import is_elsewhere
+from dynacache.core.events import Message
+from dynacache.core.metadata.namespaces import Namespaces
 from dynacache.core.runtime.cluster_view import ClusterView
 from dynacache.core.runtime.costs import CALL_MEMBER_WRITE_BYTES, NEW_VALUE_COPIES, REPLACED_VALUE_COPIES, VALUE_COPIES
 from dynacache.core.storage.engine import Engine

@@ -3,7 +3,6 @@
 from collections.abc import Callable, Iterator
 from typing import Any, Final
 
-from dynacache.common.events import Message
 from dynacache.common.wire.busy import is_quorum_get, is_removal
 from dynacache.common.wire.messages import (
     BATCH,
@@ -18,6 +17,7 @@ from dynacache.common.wire.messages import (
     WRITE_MANY,
 )
 from dynacache.common.wire.requests import ACCUMULATING, KEY_AT, PACED_BY_NODE, RID_AT, only_reads, position
+from dynacache.core.events import Message
 
 COST_LIMIT: Final = 2 * MANY_LIMIT_KEYS
 """The most that one request counts. Anything larger runs in slices, or waits for memory."""

@@ -11,13 +11,13 @@ write has no timeout, and only waits. A costly read is treated like a write.
 import math
 from typing import Final, NamedTuple
 
-from dynacache.common.events import Message
 from dynacache.common.wire.busy import is_removal
 from dynacache.common.wire.deadlines import AGE_SLACK_MS
 from dynacache.common.wire.messages import SET, STAMP
 from dynacache.common.wire.requests import field_of, keys_of
 from dynacache.core.admission.request_costs import cost_of
 from dynacache.core.coordinator.request.lateness import age_of_stamp_ms
+from dynacache.core.events import Message
 
 PATIENCE_LIMIT_MS: Final = 500
 """Also for a write with a long timeout, because the requests behind it on its connection may have the usual one."""

@@ -13,9 +13,9 @@ from typing import Final
 
 import attrs
 
-from dynacache.common.events import ConnectionId, Note
 from dynacache.common.wire.messages import VALUE_LIMIT_BYTES
 from dynacache.core.admission.ports import Connection, Transport
+from dynacache.core.events import ConnectionId, Note
 
 TOTAL_SHARE: Final = 3
 """All subscribers together may hold this many times the size of the largest value."""

@@ -16,7 +16,16 @@ from collections.abc import Sequence
 from random import Random
 from typing import Final, assert_never
 
-from dynacache.common.events import (
+from dynacache.common.placement.table import MemberTable
+from dynacache.common.versioning.hybrid_clock import COUNTER_BITS
+from dynacache.common.wire.messages import REPORT
+from dynacache.common.wire.requests import RID_AT
+from dynacache.config import Config
+from dynacache.core.cluster.bootstrap.core import Bootstrap
+from dynacache.core.coordinator.dispatch.slot_order import SlotOrder
+from dynacache.core.coordinator.request.forward import LOOPBACK, forward_reply, in_frames
+from dynacache.core.coordinator.transaction.acknowledgements import ITSELF
+from dynacache.core.events import (
     Blocked,
     Close,
     Connected,
@@ -34,15 +43,6 @@ from dynacache.common.events import (
     TablesSynced,
     Writable,
 )
-from dynacache.common.placement.table import MemberTable
-from dynacache.common.versioning.hybrid_clock import COUNTER_BITS
-from dynacache.common.wire.messages import REPORT
-from dynacache.common.wire.requests import RID_AT
-from dynacache.config import Config
-from dynacache.core.cluster.bootstrap.core import Bootstrap
-from dynacache.core.coordinator.dispatch.slot_order import SlotOrder
-from dynacache.core.coordinator.request.forward import LOOPBACK, forward_reply, in_frames
-from dynacache.core.coordinator.transaction.acknowledgements import ITSELF
 from dynacache.core.node.environment import Environment
 from dynacache.core.node.parts import NodeParts
 from dynacache.core.node.peer_messages import Peer

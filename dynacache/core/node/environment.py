@@ -5,7 +5,7 @@ from typing import Any
 
 import attrs
 
-from dynacache.common.events import ConnectionId
+from dynacache.core.events import ConnectionId
 from dynacache.core.observability.activity import Activity
 from dynacache.core.runtime.bugs import BugLog
 

@@ -13,7 +13,6 @@ from typing import Any, Protocol
 import attrs
 
 from dynacache.common.datatypes.listings import Listing
-from dynacache.common.events import Close, ConnectionId, Message
 from dynacache.common.wire.messages import (
     BIRTH,
     CATALOGUE,
@@ -60,6 +59,7 @@ from dynacache.core.coordinator.dispatch.slot_order import SlotOrder
 from dynacache.core.coordinator.read.replica_reads import ReplicaReads
 from dynacache.core.coordinator.request.lateness import AGE_SLACK_S, TOO_LATE
 from dynacache.core.coordinator.write.replica import Replica
+from dynacache.core.events import Close, ConnectionId, Message
 from dynacache.core.node.catalogue.record_filter import RecordFilter
 from dynacache.core.node.catalogue.sync import CatalogueSync
 from dynacache.core.node.health.handover import Handover

@@ -4,13 +4,13 @@ from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from dynacache.common import features
-from dynacache.common.events import Address
 from dynacache.common.namespaces.names import COLOCATED
 from dynacache.common.placement.identity import split_location
 from dynacache.common.placement.partitions import partition_of_key, partitions_of
 from dynacache.common.placement.table import MemberTable
 from dynacache.common.wire.limits import Limit
 from dynacache.core.coordinator.push.channels import Channels
+from dynacache.core.events import Address
 from dynacache.core.node.admin.keyspace import estimate, keyspace_of_partitions
 from dynacache.core.node.core import Node
 from dynacache.core.redis.lua.scripts import Scripts

@@ -9,9 +9,9 @@ from typing import Any, Final
 
 import attrs
 
-from dynacache.common.events import Note
 from dynacache.common.formatting import format_duration
 from dynacache.config.alerts import AlertConfig
+from dynacache.core.events import Note
 from dynacache.core.observability.latency import quantile_s
 from dynacache.core.observability.readings import Window
 from dynacache.core.observability.saturation import describe_saturation, is_saturated

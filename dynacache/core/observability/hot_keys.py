@@ -19,8 +19,8 @@ from typing import Any, Final
 
 import attrs
 
-from dynacache.common.events import Message
 from dynacache.common.wire.requests import KEY_AT, only_reads
+from dynacache.core.events import Message
 from dynacache.core.observability.busy_keys import BusyKeys
 from dynacache.core.observability.space_saving import SpaceSaving
 

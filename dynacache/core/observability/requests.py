@@ -15,7 +15,6 @@ from typing import Final
 import attrs
 
 from dynacache.common.datatypes.operations import OPERATIONS, is_read
-from dynacache.common.events import ConnectionId, Message
 from dynacache.common.namespaces.names import split, user_key
 from dynacache.common.wire.messages import (
     BATCH,
@@ -35,6 +34,7 @@ from dynacache.common.wire.messages import (
     WRITE_MANY,
 )
 from dynacache.common.wire.requests import KEY_AT, REQUESTS, RID_AT, position
+from dynacache.core.events import ConnectionId, Message
 from dynacache.core.observability import activity as figures
 from dynacache.core.observability.activity import Activity
 from dynacache.core.observability.latency import bucket_of, merged

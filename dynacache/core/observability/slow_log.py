@@ -10,7 +10,7 @@ from typing import Any, Final, NamedTuple
 import attrs
 
 from dynacache.common.namespaces.names import user_key
-from dynacache.common.security.grants import Grant
+from dynacache.core.security.grants import Grant
 
 ENTRIES_LIMIT: Final = 128
 WORDS_LIMIT: Final = 32

@@ -21,7 +21,7 @@ from typing import Final
 
 import attrs
 
-from dynacache.common.events import Close, ConnectionId, Effects, Input, Message, Note, Received, TablesSynced
+from dynacache.core.events import Close, ConnectionId, Effects, Input, Message, Note, Received, TablesSynced
 from dynacache.core.node import Node
 from dynacache.core.persistence.layout import Kind
 from dynacache.core.persistence.loading import count_untrusted, load

@@ -12,9 +12,6 @@ import msgpack
 
 from dynacache.common.namespaces.names import namespace_of
 from dynacache.common.placement.partitions import partition_of_key
-from dynacache.common.versioning.collections.packed_pages import is_packed
-from dynacache.common.versioning.collections.pages import assembled
-from dynacache.common.versioning.collections.record import Collected, Collection, flat, held, is_partial, unpacked_bytes
 from dynacache.common.versioning.layout import (
     COLLECTED_HEAD,
     ENTRY_BYTES,
@@ -37,6 +34,9 @@ from dynacache.core.storage.merkle.contributions import DELETED, REST_BITS
 from dynacache.core.storage.primitives import read_expiry, read_times
 from dynacache.core.storage.records import due_of, leaves_nothing
 from dynacache.core.storage.uses import SavedUses, restore_uses, restoring
+from dynacache.core.versioning.collections.packed_pages import is_packed
+from dynacache.core.versioning.collections.pages import assembled
+from dynacache.core.versioning.collections.record import Collected, Collection, flat, held, is_partial, unpacked_bytes
 from dynacache.errors import InvalidRequest, OutOfMemory
 
 _KEPT_BUFFER_BYTES = 1024 * 1024

@@ -6,25 +6,25 @@ from typing import Any, Final
 import attrs
 from pyroaring import BitMap
 
-from dynacache.common.metadata.marker_log import Progress
 from dynacache.common.namespaces.names import namespace_of
-from dynacache.common.placement.bootstrap_record import BootstrapRecord
 from dynacache.common.placement.table import MemberTable
 from dynacache.common.versioning.hybrid_clock import milliseconds
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire.marker_names import MARKER_PREFIX
 from dynacache.common.wire.messages import PROTOCOL_VERSION_MAX
 from dynacache.common.wire.pieces import LARGE_BYTES
 from dynacache.core.cluster.bootstrap.messages import Known
 from dynacache.core.cluster.bootstrap.outcome import Founded, Joined
+from dynacache.core.metadata.marker_log import Progress
 from dynacache.core.node import Node
 from dynacache.core.persistence.reader import Stored, check_owner
 from dynacache.core.persistence.records import RecordChanges
 from dynacache.core.persistence.rows import NODE_TABLE, SNAPSHOT_ROW, Rows
+from dynacache.core.placement.bootstrap_record import BootstrapRecord
 from dynacache.core.repair.hints.store import Hint, LostWrite
 from dynacache.core.repair.replica_state import pack_partitions, pack_times, unpack_partitions, unpack_times
 from dynacache.core.runtime.durable_tables import DurableTables
 from dynacache.core.storage.uses import SavedUses, pack_uses
+from dynacache.core.versioning.records import packed
 from dynacache.types import NodeId
 
 __all__ = ["StateChanges", "StateLoader", "durable_tables", "known_cluster"]

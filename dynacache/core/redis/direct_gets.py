@@ -9,7 +9,6 @@ from typing import Any, Final
 
 import attrs
 
-from dynacache.common.events import Message
 from dynacache.common.wire.messages import (
     CALL,
     GET,
@@ -20,6 +19,7 @@ from dynacache.common.wire.messages import (
     PAYLOAD_RAW,
 )
 from dynacache.common.wire.positions import VALUE_FLAGS_AT, VALUE_PAYLOAD_AT
+from dynacache.core.events import Message
 from dynacache.core.redis.client import Client
 from dynacache.core.redis.commands import dispatch
 from dynacache.core.redis.gathered_gets import GatheredGets, are_plain

@@ -11,7 +11,6 @@ from typing import Any, Final
 
 import attrs
 
-from dynacache.common.events import Message
 from dynacache.common.namespaces.names import namespace_of, user_key
 from dynacache.common.wire.limits import STRONG_VALUE_LIMIT_BYTES, Limit, strong_value_too_large, too_large
 from dynacache.common.wire.messages import (
@@ -23,6 +22,7 @@ from dynacache.common.wire.messages import (
     VALUE_LIMIT_BYTES,
 )
 from dynacache.common.wire.requests import KEY_AT, RESULT_AT, position
+from dynacache.core.events import Message
 from dynacache.core.observability.conditions import colocation_command, database_of
 from dynacache.core.redis.blocking import behind_blocked
 from dynacache.core.redis.client import Client

@@ -8,12 +8,12 @@ succeeds, so that the ``EXPIRE`` then answers 1. If it fails on what the key hol
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from dynacache.common.events import Message
 from dynacache.common.wire.messages import BATCHED, ERROR, INCREMENT
 from dynacache.common.wire.replies import Batched
 from dynacache.common.wire.requests import ACCUMULATING, REQUESTS, position, positions
 from dynacache.common.wire.rows import unpack
 from dynacache.core.coordinator.request.parse import TTL_LIMIT_MS
+from dynacache.core.events import Message
 from dynacache.core.redis.client import Caller
 from dynacache.core.redis.expiring_sets import plain_ttl_ms
 from dynacache.core.redis.plans import Request

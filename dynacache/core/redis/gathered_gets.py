@@ -9,8 +9,8 @@ from typing import Any, Final
 
 import attrs
 
-from dynacache.common.events import Message
 from dynacache.common.wire.messages import GET_HITS, HIT_MISSED, HITS, MISS, PAYLOAD_RAW, VALUE
+from dynacache.core.events import Message
 from dynacache.core.redis.client import Client
 from dynacache.core.redis.inline import plan_of
 from dynacache.core.redis.plans import Ask, Script

@@ -10,7 +10,6 @@ from typing import Final
 
 import attrs
 
-from dynacache.common.events import Message
 from dynacache.common.wire.limits import is_size_refusal
 from dynacache.common.wire.messages import (
     BATCHED,
@@ -22,6 +21,7 @@ from dynacache.common.wire.messages import (
     USER_KEY_LIMIT_BYTES,
 )
 from dynacache.common.wire.requests import RESULT_AT, RID_AT
+from dynacache.core.events import Message
 from dynacache.core.redis import outdated
 from dynacache.core.redis.client import Client
 from dynacache.core.redis.expiring_additions import (

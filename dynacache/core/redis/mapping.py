@@ -16,10 +16,10 @@ from uuid import UUID
 
 import msgpack
 
-from dynacache.client.encoding.compression import decompress, original_size
-from dynacache.client.encoding.extensions import CUSTOM, JSON, PICKLE
-from dynacache.client.encoding.members import decode_member
-from dynacache.client.encoding.values import decode_value
+from dynacache.common.encoding.compression import decompress, original_size
+from dynacache.common.encoding.extensions import CUSTOM, JSON, PICKLE
+from dynacache.common.encoding.members import decode_member
+from dynacache.common.encoding.values import decode_value
 from dynacache.common.namespaces.names import DEFAULT
 from dynacache.common.wire.messages import PAYLOAD_COMPRESSED, PAYLOAD_MSGPACK, PAYLOAD_RAW
 from dynacache.errors import ProtocolError
@@ -28,7 +28,7 @@ DATABASES: Final = 16
 _TEXT: Final = b"\x03"
 _BYTES: Final = b"\x04"
 NAME_TYPES: Final = (_TEXT, _BYTES)
-"""The first bytes of text and of binary members in `dynacache.client.encoding.members`."""
+"""The first bytes of text and of binary members in `dynacache.common.encoding.members`."""
 _EXTENSIONS: Final = frozenset((*range(0xC7, 0xCA), *range(0xD4, 0xD9)))
 """The first bytes of MessagePack extension types."""
 _BIN_8: Final = b"\xc4"

@@ -13,7 +13,6 @@ import attrs
 from dynacache.common.datatypes.arguments import ITEMS_LIMIT
 from dynacache.common.datatypes.listings import MEMBER_OVERHEAD_BYTES, Listing
 from dynacache.common.datatypes.operations import OPERATIONS
-from dynacache.common.events import Message
 from dynacache.common.namespaces.settings import NEVER_MS
 from dynacache.common.wire.messages import (
     BATCH,
@@ -41,6 +40,7 @@ from dynacache.common.wire.metadata import (
 )
 from dynacache.common.wire.replies import Batched
 from dynacache.common.wire.rows import unpack
+from dynacache.core.events import Message
 from dynacache.core.redis.hit_counts import count_once
 from dynacache.core.redis.mapping import value_bytes
 from dynacache.core.redis.plans import Ask, Cost, Request, Script, gather

@@ -19,7 +19,6 @@ from typing import Final
 import attrs
 from pyroaring import BitMap
 
-from dynacache.common.events import RoutingPolicy
 from dynacache.common.namespaces.names import (
     COLOCATED_LAYOUTS,
     NAME_LENGTH_AT,
@@ -31,6 +30,7 @@ from dynacache.common.placement.partitions import key_hash, slot_of, tag_in
 from dynacache.common.wire.messages import SET
 from dynacache.common.wire.requests import KEY_AT, keys_of, only_reads, position
 from dynacache.core.coordinator.write.group import BULK_BYTES
+from dynacache.core.events import RoutingPolicy
 from dynacache.core.redis.plans import Request
 
 PIN_S: Final = 3.0

@@ -10,9 +10,9 @@ from typing import Any, Final, Protocol, TypeVar
 
 import attrs
 
-from dynacache.common.events import Message
 from dynacache.common.wire.messages import DONE, ERROR
 from dynacache.common.wire.requests import RESULT_AT, only_reads
+from dynacache.core.events import Message
 from dynacache.core.redis.replies import CommandError, Encoded, Rows, encoded_slices, translated, uncertain
 from dynacache.core.runtime.costs import VALUE_COPIES
 from dynacache.errors import DynacacheError, LevelNotAvailable, TransactionTooLarge, WrongType, error_from_code

@@ -21,8 +21,6 @@ from typing import Any, Final, TypeVar
 import attrs
 
 from dynacache.common.datatypes.listings import Listing
-from dynacache.common.datatypes.members import NotYet
-from dynacache.common.events import Message
 from dynacache.common.namespaces.names import DEFAULT, ZERO
 from dynacache.common.wire.limits import TooLarge
 from dynacache.common.wire.messages import (
@@ -36,6 +34,8 @@ from dynacache.common.wire.messages import (
 from dynacache.common.wire.requests import KEY_AT, RESULT_AT
 from dynacache.core.coordinator.request.key_order import size_of
 from dynacache.core.coordinator.transaction.programs import Scope
+from dynacache.core.datatypes.members import NotYet
+from dynacache.core.events import Message
 from dynacache.core.redis.client import Caller, Queued
 from dynacache.core.redis.hit_counts import count_once
 from dynacache.core.redis.plans import Ask, Cost, Script, has_written, is_script, pay, resume

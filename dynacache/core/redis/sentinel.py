@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 
 import attrs
 
-from dynacache.common.events import Address
+from dynacache.core.events import Address
 from dynacache.types import NodeId
 
 SERVICE: Final = b"mymaster"

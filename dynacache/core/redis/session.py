@@ -18,7 +18,6 @@ from typing import Any, Final
 import attrs
 
 from dynacache.common.datatypes.listings import Listing
-from dynacache.common.events import Message
 from dynacache.common.wire import lost_owners
 from dynacache.common.wire.messages import (
     BATCH,
@@ -43,6 +42,7 @@ from dynacache.common.wire.requests import (
     only_reads,
 )
 from dynacache.core.coordinator.request.key_order import size_of
+from dynacache.core.events import Message
 from dynacache.core.redis.client import Client
 from dynacache.core.redis.commands import dispatch, whole_strings
 from dynacache.core.redis.commands.tracking import track_command, track_request

@@ -15,8 +15,8 @@ from typing import Final, NamedTuple
 
 import attrs
 
-from dynacache.common.events import Address
 from dynacache.common.placement.partitions import SLOT_COUNT
+from dynacache.core.events import Address
 from dynacache.core.redis.replies import Encoded, encode
 from dynacache.types import NodeId
 

@@ -7,8 +7,8 @@ from collections.abc import Callable, Mapping
 from random import Random
 from typing import Protocol
 
-from dynacache.common.events import ConnectionId, Message
 from dynacache.common.placement.placement import Placement
+from dynacache.core.events import ConnectionId, Message
 from dynacache.types import NodeId
 
 

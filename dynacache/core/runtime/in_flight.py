@@ -5,8 +5,8 @@ from collections.abc import Callable
 
 import attrs
 
-from dynacache.common.events import ConnectionId, Message
 from dynacache.config.coordination import CoordinationConfig
+from dynacache.core.events import ConnectionId, Message
 from dynacache.core.runtime.timeline import Timeline, timeout_class_ms
 from dynacache.core.runtime.turn import Turn
 from dynacache.core.storage.changes import Repair

@@ -17,7 +17,7 @@ from typing import Any, Final, Generic, TypeVar
 
 import attrs
 
-from dynacache.common.events import ConnectionId
+from dynacache.core.events import ConnectionId
 from dynacache.core.runtime.in_flight import InFlight, Pending
 from dynacache.core.runtime.turn import NO_CLIENT, Turn
 from dynacache.core.storage.memory.workspace import Ticket, Use, Workspace

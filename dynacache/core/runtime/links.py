@@ -9,8 +9,8 @@ from typing import Final
 
 import attrs
 
-from dynacache.common.events import ConnectionId
 from dynacache.config.coordination import CoordinationConfig
+from dynacache.core.events import ConnectionId
 from dynacache.core.runtime.distance import Distance, LoopLags
 from dynacache.core.runtime.peer_health import PeerHealth, PeerState
 from dynacache.types import MEMBER_ISOLATED, MEMBER_SLOW, NodeId

@@ -19,9 +19,9 @@ from typing import Any
 import attrs
 from pyroaring import BitMap
 
-from dynacache.common.events import ConnectionId
 from dynacache.common.placement.identity import zone_of
 from dynacache.common.placement.placement import Placement
+from dynacache.core.events import ConnectionId
 from dynacache.core.runtime.fallbacks import fallback_candidates
 from dynacache.core.runtime.links import Links
 from dynacache.core.runtime.machines import Machines

@@ -15,7 +15,7 @@ from typing import Protocol
 
 import attrs
 
-from dynacache.common.events import ConnectionId, Effects, Message
+from dynacache.core.events import ConnectionId, Effects, Message
 
 
 class OwnVote(Protocol):

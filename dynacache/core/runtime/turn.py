@@ -17,12 +17,12 @@ from typing import Any, Final, TypeVar
 
 import attrs
 
-from dynacache.common.events import ConnectionId, Effects, Note, Received
 from dynacache.common.namespaces.names import NAME_AT, NAME_LENGTH_AT, namespace_prefix
 from dynacache.common.versioning.hybrid_clock import HybridClock
 from dynacache.common.wire import lost_owners
 from dynacache.common.wire.limits import Limit, TooLarge, subject_of
 from dynacache.common.wire.messages import ERROR, VALUE_LIMIT_BYTES
+from dynacache.core.events import ConnectionId, Effects, Note, Received
 from dynacache.core.runtime.bugs import BugLog
 from dynacache.core.runtime.counters import Counters
 from dynacache.core.runtime.misses import MissHistory

@@ -20,10 +20,7 @@ from typing import Final
 
 import attrs
 
-from dynacache.common.versioning.collections.record import Collected
 from dynacache.common.versioning.layout import HEAD_END, KIND_AT, RECORD_FLAGS_AT
-from dynacache.common.versioning.records import packed
-from dynacache.common.versioning.records.packed import MANY, TAGGED
 from dynacache.common.wire.marker_names import FLUSH, PATTERN, parse_marker_name
 from dynacache.common.wire.patterns import whole_prefix
 from dynacache.core.storage.absence import Absence
@@ -39,6 +36,9 @@ from dynacache.core.storage.store import Store
 from dynacache.core.storage.sweep_filter import SweepFilter
 from dynacache.core.storage.tables import BATCH_COUNT, Table
 from dynacache.core.storage.walks import advance
+from dynacache.core.versioning.collections.record import Collected
+from dynacache.core.versioning.records import packed
+from dynacache.core.versioning.records.packed import MANY, TAGGED
 from dynacache.types import MissReason
 
 SWEEP_REST_MS: Final = 10_000

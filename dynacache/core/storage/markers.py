@@ -21,9 +21,6 @@ import attrs
 from dynacache.common import fast_paths
 from dynacache.common.namespaces.names import NAME_AT, bare, prefix_length
 from dynacache.common.versioning.attachments import ANY_TAG, SLIDING_BYTES, tags_of, value_start
-from dynacache.common.versioning.collections.invalidation import CheckedPages, invalidate_pages
-from dynacache.common.versioning.collections.record import Collected, encode_collection
-from dynacache.common.versioning.invalidation_rules import ALIVE, DEAD, GUARDED, WIPED, Fate
 from dynacache.common.versioning.kernel import Version
 from dynacache.common.versioning.layout import (
     ENTRY_BYTES,
@@ -35,13 +32,16 @@ from dynacache.common.versioning.layout import (
     RECORD_FLAGS_AT,
     TOMBSTONE,
 )
-from dynacache.common.versioning.records.invalidate import invalidate, remains
-from dynacache.common.versioning.records.packed import MAY_BE_OUTLIVED, SLIDING, TAGGED
-from dynacache.common.versioning.records.summaries import age_and_tags
 from dynacache.common.wire.marker_names import ALL_TAGS, FLUSH, PATTERN, TAG, marker_name
 from dynacache.common.wire.patterns import compile_pattern, whole_prefix
 from dynacache.core.storage.pattern_index import PatternIndex
 from dynacache.core.storage.records import is_tombstone
+from dynacache.core.versioning.collections.invalidation import CheckedPages, invalidate_pages
+from dynacache.core.versioning.collections.record import Collected, encode_collection
+from dynacache.core.versioning.invalidation_rules import ALIVE, DEAD, GUARDED, WIPED, Fate
+from dynacache.core.versioning.records.invalidate import invalidate, remains
+from dynacache.core.versioning.records.packed import MAY_BE_OUTLIVED, SLIDING, TAGGED
+from dynacache.core.versioning.records.summaries import age_and_tags
 from dynacache.errors import InvalidRequest
 
 PAGES_COUNT: Final = 16_384

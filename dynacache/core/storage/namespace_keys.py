@@ -11,9 +11,9 @@ from typing import Final
 
 import attrs
 
-from dynacache.common.datatypes.reading import read
 from dynacache.common.namespaces.names import NAME_AT, NAME_LENGTH_AT, bare
 from dynacache.common.versioning.layout import KIND_AT, VALUE
+from dynacache.core.datatypes.reading import read
 from dynacache.core.storage.engine import Engine
 from dynacache.core.storage.memory.spread import Spread
 from dynacache.core.storage.primitives import read_expiry

@@ -13,8 +13,6 @@ from typing import Any, Final
 
 from dynacache.common.versioning.actors import ACTIVE_ACTORS
 from dynacache.common.versioning.attachments import ATTACHED
-from dynacache.common.versioning.collections.packed_pages import is_packed
-from dynacache.common.versioning.collections.validation import ALLOWED_FLAGS
 from dynacache.common.versioning.kernel import BLIND, MAY_BE_OUTLIVED
 from dynacache.common.versioning.layout import (
     COLLECTED,
@@ -32,10 +30,6 @@ from dynacache.common.versioning.layout import (
     VALUE,
 )
 from dynacache.common.versioning.pruning import PRUNE_ABOVE_ACTORS
-from dynacache.common.versioning.records import packed
-from dynacache.common.versioning.records.fast_merge import is_first_write, successor
-from dynacache.common.versioning.records.horizons import HORIZON_MARK
-from dynacache.common.versioning.records.validation import is_well_formed
 from dynacache.common.wire.messages import KEY_LIMIT_BYTES
 from dynacache.core.storage import primitives
 from dynacache.core.storage.changes import Cause
@@ -44,6 +38,12 @@ from dynacache.core.storage.invalidation import Invalidation
 from dynacache.core.storage.memory.admission import RoomMaker
 from dynacache.core.storage.purges import Purges
 from dynacache.core.storage.store import Store
+from dynacache.core.versioning.collections.packed_pages import is_packed
+from dynacache.core.versioning.collections.validation import ALLOWED_FLAGS
+from dynacache.core.versioning.records import packed
+from dynacache.core.versioning.records.fast_merge import is_first_write, successor
+from dynacache.core.versioning.records.horizons import HORIZON_MARK
+from dynacache.core.versioning.records.validation import is_well_formed
 from dynacache.errors import DynacacheError, OutOfMemory
 
 _MERGE = Cause.MERGE

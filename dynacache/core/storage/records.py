@@ -2,10 +2,6 @@
 
 import struct
 
-from dynacache.common.datatypes.emptiness import is_emptied
-from dynacache.common.datatypes.reading import read
-from dynacache.common.versioning.collections.packed_pages import is_packed
-from dynacache.common.versioning.collections.record import member_count, pages_in
 from dynacache.common.versioning.hybrid_clock import COUNTER_BITS
 from dynacache.common.versioning.kernel import EXPIRED, MAY_BE_OUTLIVED
 from dynacache.common.versioning.kernel import TOMBSTONE as TOMBSTONE_VERSION
@@ -22,9 +18,13 @@ from dynacache.common.versioning.layout import (
     decode,
     stamp_of,
 )
-from dynacache.common.versioning.records.fast_merge import is_live_counter
-from dynacache.common.versioning.records.packed import clean, has_one_live_version
+from dynacache.core.datatypes.emptiness import is_emptied
+from dynacache.core.datatypes.reading import read
 from dynacache.core.storage.primitives import read_expiry, read_times
+from dynacache.core.versioning.collections.packed_pages import is_packed
+from dynacache.core.versioning.collections.record import member_count, pages_in
+from dynacache.core.versioning.records.fast_merge import is_live_counter
+from dynacache.core.versioning.records.packed import clean, has_one_live_version
 
 _unpack_times = struct.Struct(">QQQ").unpack_from
 

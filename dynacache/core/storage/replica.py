@@ -13,7 +13,6 @@ import attrs
 from pyroaring import BitMap
 
 from dynacache.common.versioning.hybrid_clock import timestamp_at
-from dynacache.common.versioning.records import packed
 from dynacache.core.storage.absence import Absence
 from dynacache.core.storage.changes import Cause
 from dynacache.core.storage.cleanup import SETTLE_COUNT, Cleanup
@@ -27,6 +26,7 @@ from dynacache.core.storage.purges import Purge, Purges
 from dynacache.core.storage.records import is_tombstone
 from dynacache.core.storage.snapshot import Snapshot
 from dynacache.core.storage.store import Store
+from dynacache.core.versioning.records import packed
 
 _USUAL_ENTRY_BYTES: Final = 512
 """A full store is expected to have an entry or a ghost for so many bytes. Its trees then take under 0.2 % of it."""

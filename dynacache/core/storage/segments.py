@@ -20,10 +20,10 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import Any, Final, TypeAlias
 
-from dynacache.common.versioning.untracked import untrack
 from dynacache.core.storage import primitives
 from dynacache.core.storage.formats import HEADER_BYTES
 from dynacache.core.storage.heap_memory import HeapMemory
+from dynacache.core.versioning.untracked import untrack
 
 OFFSET_BITS: Final = 20
 """An entry starts within the first ``2**OFFSET_BITS`` bytes of its segment."""

@@ -11,14 +11,14 @@ from itertools import starmap
 from operator import itemgetter
 from typing import Any, Final
 
-from dynacache.common.versioning.collections.record import unpacked_bytes
 from dynacache.common.versioning.layout import KIND_AT, LOCAL_AT, MANY
-from dynacache.common.versioning.records.packed import wire
 from dynacache.core.storage.eviction.ghost_shard import GHOST_CONTRIBUTION_AT, GHOST_FINGERPRINT_AT, Ghost
 from dynacache.core.storage.inventory import Inventory
 from dynacache.core.storage.merkle.contributions import DELETED, REST_BITS
 from dynacache.core.storage.store import Store
 from dynacache.core.storage.tables import PREFIX_END, Table
+from dynacache.core.versioning.collections.record import unpacked_bytes
+from dynacache.core.versioning.records.packed import wire
 
 _GHOST: Final = struct.Struct(">QQQI")
 PACKED_GHOST_BYTES: Final = _GHOST.size

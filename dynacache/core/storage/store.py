@@ -15,10 +15,7 @@ from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 from random import Random
 from typing import Final, Protocol, TypeVar
 
-from dynacache.common.versioning.collections.packed_pages import is_packed
-from dynacache.common.versioning.collections.record import held
 from dynacache.common.versioning.layout import KIND_AT
-from dynacache.common.versioning.records.packed import MANY
 from dynacache.config.storage import StorageSettings
 from dynacache.core.storage import primitives
 from dynacache.core.storage.changes import Cause, Hooks, Listener, combined
@@ -42,6 +39,9 @@ from dynacache.core.storage.records import deleted_s, is_hidden, is_tombstone, o
 from dynacache.core.storage.segments import Budget, Entry, Log, Queue, Segment, segment_bytes_for
 from dynacache.core.storage.sorted_keys import ORDERS_SHARE, SortedKeys
 from dynacache.core.storage.tables import PREFIX_END, Table
+from dynacache.core.versioning.collections.packed_pages import is_packed
+from dynacache.core.versioning.collections.record import held
+from dynacache.core.versioning.records.packed import MANY
 from dynacache.errors import InvalidOption
 from dynacache.types import MissReason
 

@@ -15,12 +15,12 @@ import attrs
 
 from dynacache.common.versioning import layout
 from dynacache.common.versioning.attachments import ANY_TAG, SLIDING_BYTES
-from dynacache.common.versioning.records.packed import MANY, SLIDING, TAGGED
 from dynacache.common.wire.marker_names import ALL_TAGS, PATTERN, TAG
 from dynacache.common.wire.patterns import literals_of
 from dynacache.core.storage.formats import ENTRY_KEY_AT, HEADER_BYTES
 from dynacache.core.storage.segments import WORK_BYTES_LOG, Entry
 from dynacache.core.storage.tables import Table
+from dynacache.core.versioning.records.packed import MANY, SLIDING, TAGGED
 
 _SUBSTRINGS_LIMIT: Final = 128
 """Compiling a search for more substrings would stall the node."""

@@ -16,7 +16,6 @@ from dynacache.common.versioning import layout
 from dynacache.common.versioning.attachments import ATTACHED, value_start
 from dynacache.common.versioning.kernel import COMPRESSED, RAW, SLIDING
 from dynacache.common.versioning.layout import VALUE
-from dynacache.common.versioning.untracked import StartupDict
 from dynacache.core.storage import primitives
 from dynacache.core.storage.buckets import Buckets
 from dynacache.core.storage.expiry.wheel import ExpiryWheel
@@ -24,6 +23,7 @@ from dynacache.core.storage.formats import ENTRY_KEY_AT, ENTRY_LENGTH_AT, HEADER
 from dynacache.core.storage.memory.accounting import ENTRY_BYTES
 from dynacache.core.storage.merkle.contributions import PREFIX_BITS
 from dynacache.core.storage.segments import WORK_BYTES_LOG, Entry, Log, Queue, Segment
+from dynacache.core.versioning.untracked import StartupDict
 
 PREFIX_END: Final = 1 << PREFIX_BITS
 """The number of tree positions."""

@@ -11,11 +11,11 @@ from typing import Any, Final
 
 import attrs
 
-from dynacache.common.events import ConnectionId, Message
 from dynacache.common.placement.table import MemberTable
 from dynacache.common.wire.peers import Paxos, PaxosReply, PaxosStatus
 from dynacache.common.wire.positions import CLOCK_AT
 from dynacache.common.wire.rows import build, unpack
+from dynacache.core.events import ConnectionId, Message
 from dynacache.core.runtime.cluster_view import ClusterView
 from dynacache.core.runtime.in_flight import InFlight, Pending
 from dynacache.core.runtime.turn import Turn

@@ -9,9 +9,6 @@ import attrs
 import msgpack
 
 from dynacache.common.datatypes.register import number_of
-from dynacache.common.datatypes.sums import bounded, check_increment
-from dynacache.common.datatypes.text import joined
-from dynacache.common.events import ConnectionId, Message
 from dynacache.common.namespaces.settings import NamespaceSettings
 from dynacache.common.placement.partitions import fingerprint
 from dynacache.common.versioning.marks import make_mark
@@ -53,6 +50,9 @@ from dynacache.common.wire.positions import MISS_REASON_AT
 from dynacache.common.wire.requests import ACCUMULATING, STRONG_WRITES
 from dynacache.core.coordinator.read.ranges import part_reply
 from dynacache.core.coordinator.request.parse import Request
+from dynacache.core.datatypes.sums import bounded, check_increment
+from dynacache.core.datatypes.text import joined
+from dynacache.core.events import ConnectionId, Message
 from dynacache.core.strong.group import Group
 from dynacache.core.strong.proposer import Operation
 from dynacache.core.strong.state import State

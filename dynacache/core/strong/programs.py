@@ -5,12 +5,12 @@ from typing import Any, Final
 
 import attrs
 
-from dynacache.common.events import ConnectionId, Message
 from dynacache.common.namespaces.settings import NamespaceSettings
 from dynacache.common.wire.messages import GET, RESULT
 from dynacache.common.wire.requests import KEY_AT
 from dynacache.core.coordinator.request.parse import Request
 from dynacache.core.coordinator.transaction.programs import Program, Scope
+from dynacache.core.events import ConnectionId, Message
 from dynacache.core.strong.group import Group
 from dynacache.core.strong.operations import KeyOperation
 from dynacache.core.strong.proposer import Operation

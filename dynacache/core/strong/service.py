@@ -11,7 +11,6 @@ from collections.abc import Callable
 
 import attrs
 
-from dynacache.common.events import ConnectionId, Message
 from dynacache.common.namespaces.names import prefix, split
 from dynacache.common.namespaces.settings import NamespaceSettings
 from dynacache.common.placement.partitions import partition_of_key
@@ -38,6 +37,7 @@ from dynacache.core.coordinator.request.key_order import FORWARDED, PROPOSED, Ke
 from dynacache.core.coordinator.request.parse import OPERATION_ID_LIMIT_BYTES, TTL_LIMIT_MS, Request, parse
 from dynacache.core.coordinator.request.routing import Router
 from dynacache.core.coordinator.transaction.programs import Program, Programs
+from dynacache.core.events import ConnectionId, Message
 from dynacache.core.strong.acceptor import KEY_AT, LOCK_FORM, PAGE_COUNT
 from dynacache.core.strong.group import Group
 from dynacache.core.strong.operations import KeyOperation, LockOperation, check_request

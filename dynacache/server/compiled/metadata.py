@@ -8,9 +8,9 @@ from cython.cimports.dynacache.server.compiled.keys import Outcome, fingerprint_
 from cython.cimports.libc.stdint import uint8_t, uint64_t
 
 from dynacache.common.versioning import attachments, hybrid_clock, kernel, layout, marks
-from dynacache.common.versioning.records.context import make_context
 from dynacache.common.wire import metadata
 from dynacache.common.wire.codec import pack_message
+from dynacache.core.versioning.records.context import make_context
 
 _HEADER_BYTES = cython.declare(Py_ssize_t, layout.HEADER_BYTES)
 _KIND_AT = cython.declare(Py_ssize_t, layout.KIND_AT)

@@ -9,7 +9,7 @@ import cython
 from cython import bint
 from cython.cimports.dynacache.server.compiled.lookup import Permit
 
-from dynacache.common.security.grants import TokenRole
+from dynacache.core.security.grants import TokenRole
 
 _WRITER = cython.declare(object, TokenRole.WRITE)
 

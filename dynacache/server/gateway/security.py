@@ -12,7 +12,7 @@ from dynacache.client.io.asynchronous.client import AsyncClient, AsyncOperations
 from dynacache.client.io.asynchronous.session import AsyncSession
 from dynacache.client.retries import RetryPolicy
 from dynacache.common.parsing import format_address
-from dynacache.common.security.grants import Grant
+from dynacache.core.security.grants import Grant
 from dynacache.errors import DynacacheError, UnavailableError
 from dynacache.server.access import Access
 from dynacache.server.server import Server

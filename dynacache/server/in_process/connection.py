@@ -6,11 +6,11 @@ from typing import Final
 
 import attrs
 
-from dynacache.common.events import Message
 from dynacache.common.wire.codec import frame_of_messages
 from dynacache.common.wire.framing import FrameReader
 from dynacache.common.wire.handshake import Acceptor
 from dynacache.common.wire.messages import STAMP
+from dynacache.core.events import Message
 
 _RECEIVE_BYTES: Final = 96 * 1024
 

@@ -20,13 +20,13 @@ from typing import Any, Final
 from dynacache.client.io.memory.clock import NodeClock
 from dynacache.client.io.pollers import new_poller
 from dynacache.common.entropy import draw_nonce, draw_random
-from dynacache.common.events import Close, Connected, Disconnected, Effects, Input, Received
 from dynacache.common.parsing import DEFAULT_PORT
 from dynacache.common.wire.handshake import Acceptor, refusal_of
 from dynacache.common.wire.messages import ERROR
 from dynacache.config import Config
 from dynacache.core.cluster.bootstrap.core import Bootstrap
 from dynacache.core.cluster.bootstrap.outcome import Founded
+from dynacache.core.events import Close, Connected, Disconnected, Effects, Input, Received
 from dynacache.core.node import Node
 from dynacache.errors import DynacacheError, NotReady
 from dynacache.server.in_process.connection import Connection

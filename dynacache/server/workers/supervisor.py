@@ -20,8 +20,8 @@ from typing import Final
 import attrs
 import trio
 
-from dynacache.common.events import Note
 from dynacache.config import Config
+from dynacache.core.events import Note
 from dynacache.errors import DataDirectoryRefused, DynacacheError
 from dynacache.server.logs import LogWriter
 from dynacache.server.memory import ResidentMemory

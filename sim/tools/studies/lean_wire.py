@@ -16,12 +16,12 @@ from typing import Any
 
 import attrs
 
-from dynacache.common.events import Connect, Connected, DatagramReceived, Effects, Input, Message
 from dynacache.common.placement.table import MemberEntry, MemberState, MemberTable
 from dynacache.common.wire.codec import LENGTH_BYTES, frame_of_messages, frame_of_packed, messages_of_body, pack_message
 from dynacache.config import Config
 from dynacache.core.cluster.bootstrap.core import Bootstrap
 from dynacache.core.cluster.bootstrap.outcome import Founded, Joined
+from dynacache.core.events import Connect, Connected, DatagramReceived, Effects, Input, Message
 from dynacache.core.node import Node
 from dynacache.types import Instant, Role
 

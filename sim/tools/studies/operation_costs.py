@@ -13,10 +13,10 @@ import attrs
 
 from dynacache.common.versioning.actors import ActorIssuer
 from dynacache.common.versioning.hybrid_clock import timestamp_at
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire.messages import GET, PAYLOAD_RAW, REPORT, SET, VALUE
 from dynacache.config.storage import StorageSettings
 from dynacache.core.storage.engine import Engine
+from dynacache.core.versioning.records import packed
 from dynacache.types import Level
 
 from .lean_wire import LeanWire, Meter

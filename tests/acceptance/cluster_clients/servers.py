@@ -9,7 +9,7 @@ import redis
 
 import dynacache
 from dynacache.cli.harness.processes import ProcessGroup, free_ports
-from dynacache.common.security.tls.authority import Authority
+from dynacache.common.tls.authority import Authority
 from dynacache.common.wire.credentials import format_token, verifier_of
 from dynacache.core.observability.restart_gate import why_incomplete
 from tests.acceptance.cluster_clients.drivers import Endpoint

@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 
 from dynacache.caching.keys.call_keys import KeyMaker
 from dynacache.caching.keys.descriptions import describe
-from dynacache.client.encoding.tags import shortened
+from dynacache.client.tags import shortened
 
 
 @dataclasses.dataclass
@@ -119,8 +119,7 @@ def released_maker(missing):
         source = subprocess.run(command, cwd=Path(__file__).parent, capture_output=True, check=True).stdout
     except (OSError, subprocess.CalledProcessError):
         missing("history", "needs a Git clone that has commit 0ccaa6d (git fetch --unshallow)")
-    for moved in (b"tags", b"values"):
-        source = source.replace(b"dynacache.client." + moved, b"dynacache.client.encoding." + moved)
+    source = source.replace(b"dynacache.client.values", b"dynacache.common.encoding.values")
     module = types.ModuleType("released_keys")
     exec(source, vars(module))
     return module.KeyMaker

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from dynacache import InvalidRequest
 from dynacache.caching.results.builtin_types import encode_exact
-from dynacache.client.encoding.values import decode_value
+from dynacache.common.encoding.values import decode_value
 
 LEAVES = st.none() | st.integers(-5, 5) | st.text(max_size=2) | st.binary(max_size=2) | st.dates() | st.uuids()
 VALUES = st.recursive(

@@ -19,7 +19,7 @@ import pytest
 from dateutil import tz
 
 from dynacache.caching.results.object_encoding import Shape
-from dynacache.client.encoding.values import decode_value
+from dynacache.common.encoding.values import decode_value
 from dynacache.common.wire.messages import PAYLOAD_MSGPACK
 
 

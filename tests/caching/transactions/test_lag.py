@@ -10,13 +10,13 @@ from dynacache import testing
 from dynacache.caching.loading.lookups import Lookup
 from dynacache.caching.transactions.enclosing import PlainValue
 from dynacache.client.calls import call_of
-from dynacache.client.encoding.values import encode_key
+from dynacache.common.encoding.values import encode_key
 from dynacache.common.versioning.fill_times import dated
 from dynacache.common.versioning.hybrid_clock import milliseconds
-from dynacache.common.versioning.records.fill_tokens import PROBE_TIME
 from dynacache.common.wire.messages import PAYLOAD_RAW, SET
 from dynacache.common.wire.metadata import META_LAST_CHANGE
 from dynacache.common.wire.requests import build
+from dynacache.core.versioning.records.fill_tokens import PROBE_TIME
 from tests.caching.transactions.application import OPTIONS, URL, elsewhere
 
 REMOVALS = {

@@ -17,7 +17,7 @@ from dynacache.cli.backup import archive as archive_module
 from dynacache.cli.backup.archive import ABANDONED_MS, FULLER_KEPT_MS, Archive, new_id
 from dynacache.cli.backup.format import FORMAT, MANIFEST, Chunk, DamagedBackup, Item, Manifest, pack_chunk, unpack_chunk
 from dynacache.cli.backup.targets import Folder, open_target
-from dynacache.common.backup.entries import PLAIN, Entry, Value
+from dynacache.core.backup.entries import PLAIN, Entry, Value
 from dynacache.errors import InvalidOption
 from tests.cli.backup.fakes import CONTENTS, KEY_COUNT, Memory, VirtualClient, contents
 from tests.fuzz.backups import SAMPLES, backup_files, sample_files

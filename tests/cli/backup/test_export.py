@@ -7,12 +7,12 @@ import pytest
 
 from dynacache.cli.backup.cluster import Cluster
 from dynacache.cli.backup.export import Exporter
-from dynacache.common.backup.records import entry_of, packed_entry_of
 from dynacache.common.versioning.actors import ActorIssuer
 from dynacache.common.versioning.attachments import attach_sliding_ttl, pack_tags
 from dynacache.common.versioning.hybrid_clock import timestamp_at
 from dynacache.common.versioning.kernel import COMPRESSED, RAW, SLIDING, TAGGED
-from dynacache.common.versioning.records import packed
+from dynacache.core.backup.records import entry_of, packed_entry_of
+from dynacache.core.versioning.records import packed
 from dynacache.types import Level
 from tests.cli.backup.fakes import VirtualClient
 

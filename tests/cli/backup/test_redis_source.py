@@ -6,7 +6,7 @@ import pytest
 from redis import ResponseError
 
 from dynacache.cli.backup.redis_source import GONE, Destination, RedisSource
-from dynacache.common.backup.entries import unpack_entry
+from dynacache.core.backup.entries import unpack_entry
 
 
 class FakeRedis:

@@ -8,14 +8,14 @@ import pytest
 from dynacache.cli.backup.cluster import Cluster
 from dynacache.cli.backup.loader import Loader
 from dynacache.cli.backup.restore import Restore
-from dynacache.common.backup.entries import PLAIN, Entry, Value, unpack_entry
-from dynacache.common.backup.records import entry_of, record_of
 from dynacache.common.namespaces.settings import DEFAULTS
 from dynacache.common.versioning.actors import ActorIssuer
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire.messages import ERROR, RESTORE
 from dynacache.config import Config
+from dynacache.core.backup.entries import PLAIN, Entry, Value, unpack_entry
+from dynacache.core.backup.records import entry_of, record_of
 from dynacache.core.repair.hints.replay import HintReplay
+from dynacache.core.versioning.records import packed
 from dynacache.errors import (
     InvalidRequest,
     NotEnoughReplicas,

@@ -11,7 +11,7 @@ import pytest
 
 from dynacache.cli.backup import targets
 from dynacache.cli.backup.targets import Folder, open_target
-from dynacache.common.security.tls.authority import Authority
+from dynacache.common.tls.authority import Authority
 from dynacache.errors import InvalidOption
 from dynacache.server import syncing
 

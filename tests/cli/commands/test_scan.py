@@ -8,7 +8,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from dynacache.client.watching import EventsLost, KeyEvent
+from dynacache.client.watching import KeyEvent
+from dynacache.common.interests import EventsLost
 from dynacache.common.wire.messages import EVENTS, UNSUBSCRIBE
 from dynacache.types import KeyChange
 from tests.cli.conftest import Ran

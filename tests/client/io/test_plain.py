@@ -9,7 +9,6 @@ import pytest
 
 from dynacache import AsyncNamespace, Client, Namespace
 from dynacache.client.calls import Call
-from dynacache.client.encoding.values import encode_key
 from dynacache.client.io import hooks
 from dynacache.client.io.pool import Pool
 from dynacache.client.options import Options
@@ -18,6 +17,7 @@ from dynacache.client.protocol import request_timeout_ms
 from dynacache.client.requests import Requests
 from dynacache.client.retries import RetryPolicy, attempt_deadline_s, first_timeout_ms
 from dynacache.client.serializers import codec_of
+from dynacache.common.encoding.values import encode_key
 from dynacache.common.placement.partitions import key_hash, partition_of_key
 from dynacache.common.wire.messages import DONE, GET, PONG, SET, TIME, VALUE
 from dynacache.common.wire.requests import field_of

@@ -4,9 +4,9 @@ import pytest
 
 from dynacache.common.versioning.actors import ACTIVE_ACTORS, FLOOR, INCARNATION_LIMIT, ActorIssuer, active_actor
 from dynacache.common.versioning.layout import decode
-from dynacache.common.versioning.records import packed
+from dynacache.core.versioning.records import packed
 from dynacache.errors import InvalidRequest
-from tests.common.versioning.builders import put
+from tests.core.versioning.builders import put
 
 
 def test_every_actor_is_new_and_above_the_floor() -> None:

@@ -3,21 +3,21 @@
 import attrs
 import pytest
 
-from dynacache.common.backup.records import entry_of, record_of
-from dynacache.common.datatypes.counter import increment
 from dynacache.common.versioning.actors import ActorIssuer
 from dynacache.common.versioning.attachments import attach_sliding_ttl
-from dynacache.common.versioning.collections.cells import cell_dot
-from dynacache.common.versioning.collections.merge import without_hidden
-from dynacache.common.versioning.collections.record import Collection, decode_collection, encode_collection
-from dynacache.common.versioning.collections.write import Edit, Shape, write
 from dynacache.common.versioning.expiry import remains
 from dynacache.common.versioning.hybrid_clock import timestamp_at
 from dynacache.common.versioning.kernel import BLIND, EMPTY, LEGACY, SLIDING
 from dynacache.common.versioning.layout import decode, expiry_of
-from dynacache.common.versioning.records import packed
-from dynacache.common.versioning.records.fast_merge import successor
-from dynacache.common.versioning.records.ttl_extension import confirmed, lacks_mark
+from dynacache.core.backup.records import entry_of, record_of
+from dynacache.core.datatypes.counter import increment
+from dynacache.core.versioning.collections.cells import cell_dot
+from dynacache.core.versioning.collections.merge import without_hidden
+from dynacache.core.versioning.collections.record import Collection, decode_collection, encode_collection
+from dynacache.core.versioning.collections.write import Edit, Shape, write
+from dynacache.core.versioning.records import packed
+from dynacache.core.versioning.records.fast_merge import successor
+from dynacache.core.versioning.records.ttl_extension import confirmed, lacks_mark
 
 
 def ms(seconds):

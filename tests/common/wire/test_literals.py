@@ -5,7 +5,6 @@ from unittest.mock import ANY
 import pytest
 
 from dynacache.common.versioning.hybrid_clock import milliseconds
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire import requests
 from dynacache.common.wire.messages import (
     FLAG_METADATA,
@@ -27,6 +26,7 @@ from dynacache.common.wire.replies import Done, Error, Hits, Miss, Number, Value
 from dynacache.common.wire.rows import build, with_field
 from dynacache.core.coordinator.write.group import ACK_DELAY_SHARE
 from dynacache.core.runtime.timeline import timeout_class_ms
+from dynacache.core.versioning.records import packed
 from dynacache.errors import InvalidRequest
 from dynacache.types import Level, MissReason
 from tests.core.coordinator.direct.rig import without_direct_writes

@@ -2,13 +2,13 @@
 
 from dynacache.common.datatypes.operations import OPERATIONS
 from dynacache.common.versioning.layout import decode
-from dynacache.common.versioning.records import packed
-from dynacache.common.versioning.records.packed import TOMBSTONE
 from dynacache.common.wire.messages import (
     CALL,
     DELETE,
     INCREMENT,
 )
+from dynacache.core.versioning.records import packed
+from dynacache.core.versioning.records.packed import TOMBSTONE
 from dynacache.types import Level
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message

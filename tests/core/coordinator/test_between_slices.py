@@ -31,12 +31,12 @@ ENDED: dict[str, list[list[Any]]] = {
 @pytest.fixture(autouse=True)
 def _small_slices(monkeypatch: pytest.MonkeyPatch) -> None:
     for name in (
-        "common.datatypes.lists.TURN",
-        "common.datatypes.removals.SCATTERED",
-        "common.datatypes.removals.LOOKED_AT",
+        "core.datatypes.lists.TURN",
+        "core.datatypes.removals.SCATTERED",
+        "core.datatypes.removals.LOOKED_AT",
     ):
         monkeypatch.setattr(f"dynacache.{name}", 8)
-    monkeypatch.setattr("dynacache.common.versioning.collections.pages.PAGE_MEMBERS", 4)
+    monkeypatch.setattr("dynacache.core.versioning.collections.pages.PAGE_MEMBERS", 4)
 
 
 def begun(operation: str, size: int = 3, through: int = 0, ttl_ms: int = 0) -> tuple[FakeCluster, str, int]:

@@ -6,10 +6,10 @@ import msgpack
 import pytest
 
 from dynacache.common.versioning.actors import ActorIssuer
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire.messages import BATCH, ERROR, GET, INCREMENT, MISS, SET
+from dynacache.core.versioning.records import packed
 from sim.cluster import SimulatedCluster
-from tests.common.datatypes.counters import NOW, add, number, put, wire
+from tests.core.datatypes.counters import NOW, add, number, put, wire
 from tests.fake_cluster import FakeCluster
 from tests.old_records import undated_ttls
 

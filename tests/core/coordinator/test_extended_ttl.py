@@ -4,10 +4,10 @@ from itertools import product
 
 import pytest
 
-from dynacache.common.versioning.records.packed import RAW, SLIDING
 from dynacache.common.wire.messages import CALL, DONE, FLAG_METADATA, GET, INCREMENT, MISS, RESULT, TOUCH, VALUE, WRITE
 from dynacache.common.wire.metadata import META_FILL_TOKEN
 from dynacache.core.storage.records import is_tombstone
+from dynacache.core.versioning.records.packed import RAW, SLIDING
 from dynacache.types import Level, MissReason, WriteCondition
 from tests.core.coordinator.interruptions import (
     ADD,

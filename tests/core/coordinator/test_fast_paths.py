@@ -9,12 +9,9 @@ import pytest
 from dynacache.client.options import Options
 from dynacache.client.requests import Requests
 from dynacache.common import fast_paths
-from dynacache.common.datatypes import counter, reading
 from dynacache.common.datatypes.operations import OPERATIONS
-from dynacache.common.events import RoutingPolicy
 from dynacache.common.namespaces.names import qualify
 from dynacache.common.versioning.layout import decode
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire.messages import (
     CALL,
     COMMAND,
@@ -33,7 +30,10 @@ from dynacache.core.coordinator.request.forward import Forwarder
 from dynacache.core.coordinator.transaction.coalescing import Coalescer
 from dynacache.core.coordinator.write.quorum import Quorum
 from dynacache.core.coordinator.write.replica import Replica
+from dynacache.core.datatypes import counter, reading
+from dynacache.core.events import RoutingPolicy
 from dynacache.core.storage import engine, overwrites
+from dynacache.core.versioning.records import packed
 from dynacache.errors import OutOfMemory
 from tests.core.coordinator.direct.rig import without_direct_writes
 from tests.core.storage.builders import NoOverwrites

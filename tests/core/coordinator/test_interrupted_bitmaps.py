@@ -2,8 +2,8 @@
 
 import pytest
 
-from dynacache.common.backup.records import entry_of
 from dynacache.common.wire.messages import DELETE, DONE, INCREMENT, MISS
+from dynacache.core.backup.records import entry_of
 from dynacache.types import Level, WriteCondition
 from tests.common.datatypes.chunks import chunks_of
 from tests.core.coordinator.counter_calls import READ, call, version

@@ -3,9 +3,9 @@
 import pytest
 
 from dynacache.common.namespaces.settings import NEVER_MS
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire.messages import ERROR, FLAG_APPEND, FLAG_METADATA, GET, MISS, VALUE
 from dynacache.common.wire.metadata import META_EXPIRE_MS
+from dynacache.core.versioning.records import packed
 from dynacache.types import Level
 from tests.core.coordinator.ttl_requests import KEY, KINDS, append, has_old_content, increment, total, touch
 from tests.fake_cluster import FakeCluster

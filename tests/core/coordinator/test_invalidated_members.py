@@ -2,13 +2,13 @@
 
 import pytest
 
-from dynacache.common.versioning.collections.record import member_count, pages_in
 from dynacache.common.wire.marker_names import TAG
 from dynacache.common.wire.messages import CALL, INVALIDATE, RESULT
 from dynacache.core.storage import invalidation
+from dynacache.core.versioning.collections.record import member_count, pages_in
 from dynacache.types import Level
-from tests.common.datatypes.large import pages_per_turn
 from tests.core.coordinator.transaction.collection_requests import KEY, NUMBERS
+from tests.core.datatypes.large import pages_per_turn
 from tests.fake_cluster import FakeCluster
 
 COUNT = 2_000

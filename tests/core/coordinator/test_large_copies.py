@@ -3,13 +3,13 @@
 import pytest
 
 from dynacache.common.namespaces.names import qualify
-from dynacache.common.versioning.collections.record import member_count, pages_in
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire.messages import RESULT, TRANSACT
 from dynacache.core.redis.programs import LANGUAGE
+from dynacache.core.versioning.collections.record import member_count, pages_in
+from dynacache.core.versioning.records import packed
 from dynacache.types import Level
-from tests.common.datatypes.large import pages_per_turn
 from tests.core.coordinator.transaction.collection_requests import call
+from tests.core.datatypes.large import pages_per_turn
 from tests.core.redis.members import members
 from tests.fake_cluster import FakeCluster
 

@@ -4,10 +4,10 @@ from typing import Any
 
 import pytest
 
-from dynacache.common.versioning.collections.record import Collection, decode_collection
 from dynacache.common.wire.marker_names import TAG
 from dynacache.common.wire.messages import CALL, DELETE, DONE, FLAG_METADATA, GET, INCREMENT, MISS, NUMBER, SET
 from dynacache.common.wire.metadata import META_CONTEXT
+from dynacache.core.versioning.collections.record import Collection, decode_collection
 from dynacache.errors import NotEnoughReplicas, WrongType
 from dynacache.types import Level, WriteCondition
 from sim.cluster import SimulatedCluster

@@ -5,8 +5,8 @@ import pytest
 from dynacache.client.options import Options
 from dynacache.client.requests import Requests
 from dynacache.common.versioning.actors import ActorIssuer
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire.messages import DELETE, ERROR, GET
+from dynacache.core.versioning.records import packed
 from dynacache.errors import LevelNotAvailable, NotEnoughReplicas, UnavailableError
 from dynacache.types import Level
 from sim.cluster import SimulatedCluster

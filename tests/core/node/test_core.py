@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from dynacache.common.events import Blocked, Close, Writable
 from dynacache.common.wire.messages import DONE, ERROR, GET, MISS, VALUE
+from dynacache.core.events import Blocked, Close, Writable
 from dynacache.types import Level
 from tests.fake_cluster import FakeCluster
 from tests.messages import PEER_MESSAGES, set_message

@@ -8,7 +8,6 @@ import pytest
 
 from dynacache.client.options import Options
 from dynacache.client.requests import Requests
-from dynacache.common.events import HTTP_ROUTING
 from dynacache.common.namespaces.names import qualify
 from dynacache.common.wire.messages import (
     COMMAND,
@@ -29,6 +28,7 @@ from dynacache.common.wire.metadata import META_LEASE
 from dynacache.config import Config
 from dynacache.config.persistence import PersistenceConfig
 from dynacache.core.coordinator.read.local import LocalReader
+from dynacache.core.events import HTTP_ROUTING
 from dynacache.core.node.services.direct_reads import ROOM_BYTES
 from dynacache.core.redis.pins import Pins
 from tests.core.node.collection_cases import call, draw_call, draw_change
@@ -100,7 +100,7 @@ def test_replies_counters_and_eviction_state_are_those_of_the_general_path(seed)
 
 @pytest.mark.parametrize("packs", [True, False])
 def test_reads_of_collections_are_those_of_the_general_path(monkeypatch, packs):
-    monkeypatch.setattr("dynacache.common.versioning.collections.record.packs", packs)
+    monkeypatch.setattr("dynacache.core.versioning.collections.record.packs", packs)
     answered = Counter()
     namespaces = {**NAMESPACES, "app": {"default_ttl_ms": 1_000, "sliding": True}}
     direct = history(int(packs), answered, draw_change, draw_call, namespaces)

@@ -5,10 +5,10 @@ from typing import Any
 
 import pytest
 
-from dynacache.common.versioning.records.packed import RAW, strip_local
 from dynacache.common.wire.messages import COMMAND, DELETE, DONE, GET, MISS, REPORTED, SET, VALUE, WRITE
 from dynacache.common.wire.peers import BELOW_WATERMARK
 from dynacache.config import Config, StorageSettings
+from dynacache.core.versioning.records.packed import RAW, strip_local
 from dynacache.errors import OutOfMemory, ReplicasFull
 from dynacache.types import Level
 from tests.core.node.outages import drop_hints, isolate

@@ -5,11 +5,11 @@ from random import Random
 import attrs
 import pytest
 
-from dynacache.common.metadata import catalogue
 from dynacache.common.namespaces.names import qualify
 from dynacache.common.wire import messages as m
 from dynacache.common.wire.marker_names import TAG
 from dynacache.config import Config
+from dynacache.core.metadata import catalogue
 from dynacache.errors import NotReady
 from tests.core.node.catalogue.few_markers import LIMIT, RETIRE_S, small
 from tests.core.node.services.factors import set_factor, written

@@ -1,7 +1,7 @@
 """Dispatch of peer messages, and the handling of unknown, malformed and late ones."""
 
-from dynacache.common.events import Close, Note
 from dynacache.common.wire.messages import BIRTH, DELETE, DONE, ERROR, GET, SET, VALUE
+from dynacache.core.events import Close, Note
 from dynacache.types import Level
 from tests.fake_cluster import FakeCluster
 from tests.messages import PEER_MESSAGES, set_message

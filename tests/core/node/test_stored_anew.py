@@ -2,11 +2,8 @@
 
 import pytest
 
-from dynacache.common.backup.entries import Entry, Value
 from dynacache.common.versioning.layout import decode
 from dynacache.common.versioning.marks import make_mark
-from dynacache.common.versioning.records import packed
-from dynacache.common.versioning.records.horizons import horizon_of
 from dynacache.common.wire.messages import (
     COMMAND,
     DELETE,
@@ -24,7 +21,10 @@ from dynacache.common.wire.messages import (
 )
 from dynacache.common.wire.metadata import META_FILL_TOKEN
 from dynacache.common.wire.requests import build
+from dynacache.core.backup.entries import Entry, Value
 from dynacache.core.coordinator.read.probes import PROBE_ONE_IN, PROBES_PER_HIT
+from dynacache.core.versioning.records import packed
+from dynacache.core.versioning.records.horizons import horizon_of
 from dynacache.types import Level, WriteCondition
 from tests.core.node.outages import drop_hints, isolate
 from tests.fake_cluster import FakeCluster

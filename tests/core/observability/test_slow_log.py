@@ -1,10 +1,10 @@
 """The slow log's limits, and which requests the meter gives it."""
 
-from dynacache.common.security.grants import Grant, TokenRole
 from dynacache.common.wire.messages import DONE, GET, SCAN
 from dynacache.core.observability.activity import Activity
 from dynacache.core.observability.requests import RequestMeter
 from dynacache.core.observability.slow_log import ENTRIES_LIMIT, WORDS_LIMIT, Sender, SlowLog
+from dynacache.core.security.grants import Grant, TokenRole
 
 SENDER = Sender("redis", "10.0.0.1:5000", "shop")
 

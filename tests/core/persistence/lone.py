@@ -4,17 +4,17 @@ from random import Random
 
 import attrs
 
-from dynacache.common.events import Connected
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire import messages as wire
 from dynacache.config import Config, PersistenceConfig
 from dynacache.core.cluster.bootstrap.core import Bootstrap
+from dynacache.core.events import Connected
 from dynacache.core.node import Node
 from dynacache.core.persistence.core import PersistentNode
 from dynacache.core.persistence.loading import refusing_malformed
 from dynacache.core.persistence.reader import scan
 from dynacache.core.persistence.state import durable_tables, known_cluster
 from dynacache.core.persistence.writer import LogWriter
+from dynacache.core.versioning.records import packed
 from dynacache.types import Instant, Role
 from sim.scenario.draws import Draws
 from sim.world.disks import Disk

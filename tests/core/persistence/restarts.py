@@ -1,6 +1,6 @@
 """Writes to one persistent node and restarts it."""
 
-from dynacache.common.events import Note
+from dynacache.core.events import Note
 from tests.core.persistence.lone import Lone, disk_of
 
 

@@ -3,10 +3,10 @@
 import attrs
 import pytest
 
-from dynacache.common.events import Close
 from dynacache.common.wire import messages as wire
 from dynacache.config import Config, StorageSettings
 from dynacache.config.memory import MemoryConfig
+from dynacache.core.events import Close
 from dynacache.core.persistence.core import HELD_LIMIT, STALL_S, WINDOW_S
 from dynacache.core.persistence.reader import scan
 from dynacache.core.storage.memory.governor import FIRST_SHARE

@@ -2,8 +2,8 @@
 
 import pytest
 
-from dynacache.common.versioning.collections import record as collection_record
-from dynacache.common.versioning.collections.packed_pages import is_packed
+from dynacache.core.versioning.collections import record as collection_record
+from dynacache.core.versioning.collections.packed_pages import is_packed
 from sim.world.network import Network
 from tests.core.persistence.clusters import node, start, stored
 

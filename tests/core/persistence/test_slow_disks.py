@@ -2,14 +2,14 @@
 
 import pytest
 
-from dynacache.common.events import Effects, Note
 from dynacache.common.placement.partitions import partition_of_key
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire import messages as wire
 from dynacache.common.wire.peers import UNSYNCED
 from dynacache.core.coordinator.write.replica import Replica
+from dynacache.core.events import Effects, Note
 from dynacache.core.observability.restart_gate import why_incomplete
 from dynacache.core.persistence.core import STALL_S, WINDOW_S
+from dynacache.core.versioning.records import packed
 from dynacache.errors import DynacacheError, InvalidRequest, OutOfMemory, ReplicasFull, Unconfirmed
 from sim.cluster import SimulatedCluster
 from tests.core.persistence.lone import CLIENT, Lone, disk_of

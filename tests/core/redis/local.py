@@ -3,12 +3,12 @@
 from random import Random
 
 from dynacache.cli.bench.load.resp import encode_command
-from dynacache.common.events import Connected, Disconnected
-from dynacache.common.placement.bootstrap_record import BootstrapRecord, Candidate
 from dynacache.common.wire.codec import frame_of_messages
 from dynacache.config import Config
 from dynacache.core.cluster.bootstrap.core import Bootstrap
+from dynacache.core.events import Connected, Disconnected
 from dynacache.core.node import Node
+from dynacache.core.placement.bootstrap_record import BootstrapRecord, Candidate
 from dynacache.core.redis.client import Client, Shared
 from dynacache.core.redis.session import Session
 from dynacache.types import Instant, Role

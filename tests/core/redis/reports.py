@@ -1,7 +1,7 @@
 """Reads what a `Local` node reports about limits."""
 
-from dynacache.common.events import Note
 from dynacache.common.wire.messages import REPORT
+from dynacache.core.events import Note
 
 
 def report(local, *grant):

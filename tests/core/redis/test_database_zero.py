@@ -2,14 +2,14 @@
 
 import pytest
 
-from dynacache.common.events import Note
 from dynacache.common.namespaces.names import qualify
 from dynacache.common.namespaces.notifications import subject_of
-from dynacache.common.security.grants import Grant, TokenRole
-from dynacache.common.security.rules import authorize
 from dynacache.common.wire.limits import Limit
 from dynacache.common.wire.messages import COMMAND, DELETE, GET, MISS, PAYLOAD_RAW, SET, VALUE
+from dynacache.core.events import Note
 from dynacache.core.node.admin import refusals
+from dynacache.core.security.grants import Grant, TokenRole
+from dynacache.core.security.rules import authorize
 from dynacache.errors import PermissionDenied
 from tests.core.redis.local import Local
 

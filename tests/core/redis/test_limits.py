@@ -5,9 +5,9 @@ import tracemalloc
 import pytest
 
 from dynacache.cli.bench.running import run_isolated
-from dynacache.common.datatypes import visible_members
 from dynacache.common.datatypes.arguments import ITEMS_LIMIT
 from dynacache.common.wire.messages import BATCH, CALL, DONE, ERROR, PAYLOAD_RAW
+from dynacache.core.datatypes import visible_members
 from dynacache.core.redis import native, replies
 from dynacache.core.redis.commands.bulk import stored_bytes
 from dynacache.core.redis.mapping import stored_element, stored_member

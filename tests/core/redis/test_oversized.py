@@ -3,13 +3,13 @@
 import pytest
 
 from dynacache.common.namespaces.names import qualify
-from dynacache.common.security.grants import Grant, TokenRole
-from dynacache.common.security.rules import authorize
 from dynacache.common.wire.codec import SKIPPED
 from dynacache.common.wire.limits import KEY_REMEDY, Limit
 from dynacache.common.wire.messages import ERROR, GET, PAYLOAD_RAW, PUBLISH, SET
 from dynacache.core.observability.limits import limit_notes, merge_limits
 from dynacache.core.redis.table import COMMANDS
+from dynacache.core.security.grants import Grant, TokenRole
+from dynacache.core.security.rules import authorize
 from dynacache.errors import PermissionDenied
 from tests.core.redis.local import Local
 from tests.core.redis.reports import logged, report, reported

@@ -2,12 +2,12 @@
 
 import pytest
 
-from dynacache.common.security.grants import Grant, TokenRole
 from dynacache.common.wire.limits import Limit
 from dynacache.core.node.admin import refusals
 from dynacache.core.observability.limits import NOTES_LIMIT, limit_notes, merge_limits
 from dynacache.core.redis import programs
 from dynacache.core.redis.lua import budget
+from dynacache.core.security.grants import Grant, TokenRole
 from tests.core.redis.local import Local
 from tests.core.redis.reports import logged, report, reported
 

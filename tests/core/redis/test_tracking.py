@@ -2,15 +2,15 @@
 
 import pytest
 
-from dynacache.client.watching import EventsLost
-from dynacache.common.security.grants import Grant, TokenRole
+from dynacache.common.interests import EventsLost
 from dynacache.common.wire.marker_names import PATTERN, TAG
 from dynacache.common.wire.messages import ERROR, EVENTS, INVALIDATE, SUBSCRIBED, TRACK
-from dynacache.common.wire.named_changes import UNKNOWN
+from dynacache.core.coordinator.local.named_changes import UNKNOWN
 from dynacache.core.coordinator.push.named_log import NamedLog
 from dynacache.core.redis.replies import Push, encode
 from dynacache.core.redis.tracking.feed import Feed, NamedChanges, Replicas, Report
 from dynacache.core.redis.tracking.table import ENTRY_BYTES
+from dynacache.core.security.grants import Grant, TokenRole
 from tests.core.redis.local import Local
 
 OK = b"+OK\r\n"

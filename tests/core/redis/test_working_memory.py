@@ -7,9 +7,9 @@ from unittest import mock
 import pytest
 
 from dynacache.cli.bench.running import run_isolated
-from dynacache.common.events import MemoryMeasured, TrimMemory
 from dynacache.config import Config, StorageSettings
 from dynacache.config.memory import MemoryConfig
+from dynacache.core.events import MemoryMeasured, TrimMemory
 from dynacache.core.runtime.costs import VALUE_COPIES
 from dynacache.core.storage.memory.workspace import LEASE_S, Use
 from tests.core.redis.dumped import dump_of

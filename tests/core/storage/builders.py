@@ -5,7 +5,6 @@ import struct
 from typing import Any
 
 from dynacache.common.versioning.actors import ActorIssuer
-from dynacache.common.versioning.records import packed
 from dynacache.config.storage import StorageSettings
 from dynacache.core.storage.changes import Cause
 from dynacache.core.storage.engine import Engine
@@ -13,6 +12,7 @@ from dynacache.core.storage.expiry.wheel import ExpiryWheel
 from dynacache.core.storage.primitives import key_hash
 from dynacache.core.storage.segments import OFFSET_BITS, Log, Queue
 from dynacache.core.storage.tables import Table
+from dynacache.core.versioning.records import packed
 
 START_MS = 1_700_000_000_000
 _DEFAULT_ISSUER = ActorIssuer(1)

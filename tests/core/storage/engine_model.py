@@ -6,10 +6,10 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
 from dynacache.common.versioning.actors import ActorIssuer
-from dynacache.common.versioning.records import packed
 from dynacache.config.storage import EVICTION_POLICIES
 from dynacache.core.storage.engine import Engine
 from dynacache.core.storage.records import deleted_ms, due_of, is_tombstone
+from dynacache.core.versioning.records import packed
 from dynacache.errors import OutOfMemory
 from tests.core.storage.builders import START_MS, Mirror, engine_of, key_of, timers_of, tombstone, value
 

@@ -2,8 +2,8 @@
 
 from dynacache.common.versioning.actors import ActorIssuer
 from dynacache.common.versioning.attachments import pack_tags
-from dynacache.common.versioning.records import packed
 from dynacache.core.storage.engine import Engine
+from dynacache.core.versioning.records import packed
 from tests.core.storage.builders import START_MS
 
 SKEW_MS = 100

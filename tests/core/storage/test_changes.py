@@ -5,10 +5,10 @@ from collections.abc import Callable
 import pytest
 
 from dynacache.common.versioning.actors import ActorIssuer
-from dynacache.common.versioning.records.packed import strip_local
 from dynacache.common.wire.marker_names import FLUSH
 from dynacache.core.storage.changes import Cause, departures
 from dynacache.core.storage.engine import Engine
+from dynacache.core.versioning.records.packed import strip_local
 from dynacache.errors import OutOfMemory
 from dynacache.types import KeyChange
 from tests.core.storage.builders import START_MS, Mirror, engine_of, tombstone, value

@@ -5,11 +5,11 @@ import pytest
 from dynacache.common.namespaces.names import prefix, qualify, with_factor
 from dynacache.common.placement.partitions import MAX_FACTOR
 from dynacache.common.versioning.actors import ActorIssuer
-from dynacache.common.versioning.records import packed
 from dynacache.core.storage.engine import TAKEN, WITNESSED
 from dynacache.core.storage.eviction.groups import GroupSettings
 from dynacache.core.storage.primitives import key_hash
 from dynacache.core.storage.records import is_tombstone
+from dynacache.core.versioning.records import packed
 from tests.core.storage.builders import START_MS, engine_of, key_of, tombstone, value
 
 GRACE_MS = 100_000

@@ -1,11 +1,11 @@
 """Invalidation of counters, and increments after it."""
 
-from dynacache.common.datatypes import counter
-from dynacache.common.datatypes.reading import read
 from dynacache.common.versioning.actors import ActorIssuer
 from dynacache.common.versioning.attachments import pack_tags
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire.marker_names import FLUSH, TAG
+from dynacache.core.datatypes import counter
+from dynacache.core.datatypes.reading import read
+from dynacache.core.versioning.records import packed
 from tests.core.storage.builders import START_MS, engine_of
 from tests.core.storage.invalidations import SKEW_MS, invalidate, sound
 

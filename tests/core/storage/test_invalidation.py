@@ -8,16 +8,17 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from dynacache.common.versioning import invalidation_rules, kernel
+from dynacache.common.versioning import kernel
 from dynacache.common.versioning.actors import ActorIssuer, Dot
 from dynacache.common.versioning.attachments import pack_tags, tags_of
 from dynacache.common.versioning.kernel import EMPTY, State
 from dynacache.common.versioning.layout import decode
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire.marker_names import FLUSH, PATTERN, TAG
 from dynacache.core.storage.engine import WITNESSED, Engine
 from dynacache.core.storage.eviction.groups import GroupSettings
 from dynacache.core.storage.invalidation import SWEEP_REST_MS
+from dynacache.core.versioning import invalidation_rules
+from dynacache.core.versioning.records import packed
 from dynacache.types import MissReason
 from tests.core.storage.builders import START_MS, engine_of, key_of, timers_of
 from tests.core.storage.invalidations import SKEW_MS, invalidate, sound, sweep, tagged

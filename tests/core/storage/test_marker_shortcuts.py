@@ -8,19 +8,20 @@ from unittest.mock import patch
 import pytest
 
 from dynacache.common import fast_paths
-from dynacache.common.datatypes import counter
-from dynacache.common.datatypes.collections import Terms, perform
-from dynacache.common.datatypes.sorted_views import SortedViews
 from dynacache.common.versioning.actors import ActorIssuer
 from dynacache.common.versioning.attachments import ANY_TAG, join_tags
 from dynacache.common.versioning.layout import KIND_AT, MANY
-from dynacache.common.versioning.records import packed
-from dynacache.common.versioning.records.fast_merge import successor
 from dynacache.common.wire.marker_names import ALL_TAGS, FLUSH, PATTERN, TAG
+from dynacache.core.datatypes import counter
+from dynacache.core.datatypes.collections import Terms, perform
+from dynacache.core.datatypes.implementations import IMPLEMENTATIONS
+from dynacache.core.datatypes.sorted_views import SortedViews
 from dynacache.core.storage import markers as markers_module
 from dynacache.core.storage.markers import Markers
+from dynacache.core.versioning.records import packed
+from dynacache.core.versioning.records.fast_merge import successor
 from dynacache.errors import WrongType
-from tests.common.datatypes.replicas import BY_NAME
+from tests.core.datatypes.replicas import BY_NAME
 from tests.core.storage.builders import START_MS, engine_of, value
 
 KEY = b"key"
@@ -46,7 +47,7 @@ def change_hash(random, held, issuer, time):
 def call_hash(held, issuer, time, name, arguments, terms):
     operation = BY_NAME[f"hash.{name}"]
     done = perform(
-        held, KEY, operation.type_code, operation.operate, arguments,
+        held, KEY, operation.type_code, IMPLEMENTATIONS[operation.number], arguments,
         issuer=issuer, time=time, now_ms=time >> 16, terms=terms, random=Random(1),
         sorted_views=SortedViews.standalone(),
     )  # fmt: skip

@@ -7,9 +7,9 @@ from hypothesis import strategies as st
 from dynacache.common.versioning.actors import ActorIssuer
 from dynacache.common.versioning.attachments import ANY_TAG, join_tags, pack_tags
 from dynacache.common.versioning.kernel import BLIND, EXPIRED, MAY_BE_OUTLIVED, TAGGED
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire.marker_names import ALL_TAGS, FLUSH, PATTERN, TAG
 from dynacache.core.storage.markers import Markers
+from dynacache.core.versioning.records import packed
 from dynacache.errors import InvalidRequest
 
 MARGIN = 100

@@ -5,11 +5,11 @@ import random
 import pytest
 
 from dynacache.common.versioning.actors import ActorIssuer
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire.marker_names import FLUSH
 from dynacache.core.storage import namespace_keys
 from dynacache.core.storage.memory import namespace_usage, spread
 from dynacache.core.storage.namespace_keys import NamespaceKeys, live_record
+from dynacache.core.versioning.records import packed
 from tests.core.storage.builders import START_MS, engine_of, tombstone, value
 
 SMALL, LARGE = b"\x00\x01a", b"\x00\x03web"

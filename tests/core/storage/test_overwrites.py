@@ -9,9 +9,9 @@ from hypothesis import strategies as st
 
 from dynacache.common.versioning.actors import ActorIssuer
 from dynacache.common.versioning.attachments import pack_tags
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire.messages import KEY_LIMIT_BYTES
 from dynacache.core.storage.primitives import key_hash
+from dynacache.core.versioning.records import packed
 from dynacache.errors import OutOfMemory
 from tests.core.storage.builders import START_MS, engine_of, key_with_hash, timers_of, tombstone, value
 

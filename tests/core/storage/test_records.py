@@ -4,9 +4,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dynacache.common.versioning.actors import ActorIssuer
-from dynacache.common.versioning.records import packed
 from dynacache.core.storage.primitives import read_times
 from dynacache.core.storage.records import deleted_ms, due_of, is_tombstone, value_bytes
+from dynacache.core.versioning.records import packed
 from tests.core.storage.builders import START_MS, tombstone, value
 
 

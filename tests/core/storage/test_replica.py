@@ -6,12 +6,12 @@ import pytest
 from pyroaring import BitMap
 
 from dynacache.common.versioning.actors import ActorIssuer
-from dynacache.common.versioning.records import packed
 from dynacache.core.storage.cleanup import SWEEP_COUNT
 from dynacache.core.storage.engine import REFUSED, TAKEN, WITNESSED, Engine
 from dynacache.core.storage.memory.admission import ADMIT_SHARE
 from dynacache.core.storage.merkle.contributions import DELETED
 from dynacache.core.storage.snapshot import pack_ghosts, unpack_ghosts
+from dynacache.core.versioning.records import packed
 from tests.core.storage.builders import START_MS, engine_of, key_of, tombstone, value
 
 GRACE_MS = 100_000

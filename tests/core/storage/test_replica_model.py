@@ -8,10 +8,10 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
 
 from dynacache.common.versioning.actors import ActorIssuer
-from dynacache.common.versioning.records import packed
 from dynacache.core.storage.engine import REFUSED, TAKEN, Engine
 from dynacache.core.storage.refill import Refill
 from dynacache.core.storage.snapshot import unpack_ghosts
+from dynacache.core.versioning.records import packed
 from dynacache.errors import OutOfMemory
 from tests.core.storage.builders import START_MS, Mirror, engine_of, key_of
 

@@ -4,10 +4,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.common.versioning.records import packed
 from dynacache.core.storage.eviction.ghost_shard import Ghost
 from dynacache.core.storage.memory.workspace import Workspace
 from dynacache.core.storage.snapshot import PACKED_GHOST_BYTES, PAGE_LOOKS_COUNT, Snapshot, pack_ghosts, unpack_ghosts
+from dynacache.core.versioning.records import packed
 from tests.core.storage.builders import START_MS, engine_of, key_of, tombstone, value
 
 GHOSTS: list[Ghost] = [(number << 50, number << 16, number * 16, number) for number in range(1, 8)]

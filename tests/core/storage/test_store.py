@@ -3,7 +3,7 @@
 import pytest
 
 from dynacache.common.versioning.actors import ActorIssuer
-from dynacache.common.versioning.records import packed
+from dynacache.core.versioning.records import packed
 from dynacache.errors import InvalidOption
 from tests.core.storage.builders import START_MS, engine_of, key_of, tombstone, value
 

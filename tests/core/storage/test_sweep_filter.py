@@ -7,10 +7,10 @@ import pytest
 from dynacache.common.namespaces.names import qualify
 from dynacache.common.versioning.actors import ActorIssuer
 from dynacache.common.versioning.attachments import ANY_TAG, SLIDING_BYTES, join_tags
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire.marker_names import ALL_TAGS, FLUSH, PATTERN, TAG
 from dynacache.core.storage import invalidation
 from dynacache.core.storage.invalidation import SWEEP_REST_MS
+from dynacache.core.versioning.records import packed
 from tests.core.storage.builders import START_MS, engine_of, key_of, tombstone
 from tests.core.storage.invalidations import invalidate, sweep, tagged
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from dynacache.common.events import Effects, TablesSynced
 from dynacache.common.wire.messages import ERROR, HOLDS, LOCK, PAXOS, PAXOS_REPLY, PAXOS_STATUS, SET
+from dynacache.core.events import Effects, TablesSynced
 from dynacache.core.runtime.durable_tables import DurableTables
 from dynacache.core.strong.acceptor import BALLOT, NO_BALLOT, QUERY, Acceptor
 from dynacache.core.strong.configuration import Configuration, Member

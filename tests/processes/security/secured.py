@@ -11,7 +11,7 @@ import pytest
 
 from dynacache import Client
 from dynacache.cli.harness.local_cluster import agreed
-from dynacache.common.security.tls.authority import Authority
+from dynacache.common.tls.authority import Authority
 from dynacache.common.wire.credentials import format_token, token_id, verifier_of
 from dynacache.errors import DynacacheError
 from tests.processes.nodes import HOST, Caller, free_ports, until

@@ -14,8 +14,8 @@ import dynacache
 from dynacache import Client
 from dynacache.cli import main
 from dynacache.common.namespaces.names import qualify
-from dynacache.common.security.tls.authority import Authority
-from dynacache.common.security.tls.contexts import client_context
+from dynacache.common.tls.authority import Authority
+from dynacache.common.tls.contexts import client_context
 from dynacache.common.wire import change_codes
 from dynacache.common.wire import messages as m
 from dynacache.common.wire.credentials import verifier_of

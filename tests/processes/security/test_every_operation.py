@@ -14,13 +14,13 @@ import urllib.parse
 
 import pytest
 
-from dynacache.common.security.rules import COMMANDS, KINDS, REPORTS
 from dynacache.common.wire import messages as m
 from dynacache.common.wire.codec import frame_of_messages
 from dynacache.common.wire.credentials import token_id, verifier_of
 from dynacache.common.wire.framing import FrameReader
 from dynacache.common.wire.requests import REQUESTS
 from dynacache.core.redis import table as redis_table
+from dynacache.core.security.rules import COMMANDS, KINDS, REPORTS
 from dynacache.errors import AuthenticationFailed, PermissionDenied
 from dynacache.server.gateway.http.routes import ENDPOINTS
 from dynacache.server.gateway.resp.service import RespService  # noqa: F401  # importing it fills the table
@@ -92,7 +92,7 @@ def test_every_message_needs_the_role_and_the_keys(secured, tokens):
         admin = stack.enter_context(secured.caller(secured.secret))
         callers = {name: stack.enter_context(secured.caller(t)) for name, t in tokens.items() if name != "revoked"}
         for name, (message, rule) in operations(admin).items():
-            assert rule is not None, f"{name} has no rule in dynacache/common/security/rules.py"
+            assert rule is not None, f"{name} has no rule in dynacache/core/security/rules.py"
             least = "read" if name in READS else "admin" if message[0] == m.COMMAND else rule.role.name.lower()
             assert least != "read" or name in READS or message[0] == m.REPORT, name
             expected = {role: ROLES.index(role) < ROLES.index(least) for role in ROLES}

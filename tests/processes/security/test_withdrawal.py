@@ -13,11 +13,11 @@ import pytest
 
 from dynacache import Client
 from dynacache.cli import main
-from dynacache.common.security.tls.contexts import client_context
+from dynacache.common.tls.contexts import client_context
 from dynacache.common.wire import messages as m
 from dynacache.common.wire.credentials import format_token, verifier_of
 from dynacache.errors import AuthenticationFailed
-from tests.common.security.certificates import authority, pem
+from tests.common.tls.certificates import authority, pem
 from tests.processes.nodes import HOST, Caller, free_ports, nodes_in, until
 from tests.processes.security.secured import id_of
 from tests.server.gateway.resp.link import OK, Link, error_of

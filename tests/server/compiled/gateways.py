@@ -12,12 +12,12 @@ import attrs
 from dynacache import Client
 from dynacache.cli.bench.load.resp import encode_command
 from dynacache.common.namespaces.names import qualify
-from dynacache.common.security.grants import Grant, TokenRole
-from dynacache.common.security.tls.authority import Authority
-from dynacache.common.security.tls.contexts import client_context
-from dynacache.common.security.tls.session import TlsSession
+from dynacache.common.tls.authority import Authority
+from dynacache.common.tls.contexts import client_context
+from dynacache.common.tls.session import TlsSession
 from dynacache.common.wire.credentials import format_token, verifier_of
 from dynacache.config import TlsConfig
+from dynacache.core.security.grants import Grant, TokenRole
 from dynacache.server.data_loop import EVENT_LIMIT
 from dynacache.server.poller import READABLE, UNREAD
 from dynacache.types import Instant

@@ -8,7 +8,7 @@ from urllib.parse import urlencode
 
 import pytest
 
-from dynacache.common.security.tls.identity import NodeTls
+from dynacache.common.tls.identity import NodeTls
 from dynacache.core.runtime.in_flight import Promotion
 from tests.processes.nodes import until
 from tests.server.compiled.gateways import Caller, gateways

@@ -7,7 +7,7 @@ from unittest.mock import Mock, patch
 import pytest
 
 from dynacache.cli.bench.load.resp import encode_command
-from dynacache.common.security.grants import Grant, TokenRole
+from dynacache.core.security.grants import Grant, TokenRole
 from dynacache.server import data_loop
 from dynacache.server.poller import READABLE, UNREAD
 from tests.processes.nodes import until

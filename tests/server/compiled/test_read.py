@@ -10,7 +10,6 @@ from unittest.mock import patch
 import pytest
 
 from dynacache.cli.bench.load.resp import encode_command
-from dynacache.common.events import HTTP_ROUTING
 from dynacache.common.namespaces.names import qualify
 from dynacache.common.placement.partitions import partition_of_key
 from dynacache.common.wire.codec import frame_of_messages
@@ -31,6 +30,7 @@ from dynacache.common.wire.messages import (
     VALUE,
 )
 from dynacache.common.wire.metadata import META_LEASE
+from dynacache.core.events import HTTP_ROUTING
 from dynacache.core.node.services.direct_reads import ROOM_BYTES
 from dynacache.core.observability.activity import Activity
 from dynacache.core.observability.requests import RequestMeter

@@ -7,9 +7,9 @@ import pytest
 
 from dynacache.cli.bench.load.resp import encode_command
 from dynacache.common.placement.partitions import key_hash
-from dynacache.common.security.grants import Grant, TokenRole
 from dynacache.common.wire.codec import frame_of_messages
 from dynacache.common.wire.messages import DELETE, DONE, GET, INCREMENT, SET, VALUE
+from dynacache.core.security.grants import Grant, TokenRole
 from dynacache.server.access import Access
 from sim.world.loop_call import NoDirectWrites
 from tests.fuzz.compiled_sets import check

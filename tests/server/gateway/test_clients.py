@@ -11,7 +11,7 @@ import attrs
 import httpx
 import pytest
 
-from tests.common.security.certificates import authority
+from tests.common.tls.certificates import authority
 from tests.processes.nodes import HOST, free_ports, nodes_in, until
 from tests.server.gateway.web import Web
 

@@ -5,8 +5,8 @@ import socket
 from unittest.mock import patch
 
 from dynacache.cli.bench.load.resp import encode_command
-from dynacache.common.datatypes import collections
-from dynacache.common.versioning.records import packed
+from dynacache.core.datatypes import collections
+from dynacache.core.versioning.records import packed
 from dynacache.types import Instant
 from tests.server import lockstep
 from tests.server.gateway.services import serve_with_redis

@@ -10,8 +10,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from dynacache.client.encoding.values import encode_value
 from dynacache.client.serializers import codec_of
+from dynacache.common.encoding.values import encode_value
 from dynacache.errors import InvalidRequest
 from dynacache.server.gateway.http.api import bodies, rendering, values
 from dynacache.server.gateway.http.api.values import Stored, to_json

@@ -3,8 +3,8 @@
 import attrs
 import pytest
 
-from dynacache.common.versioning.records import packed
-from dynacache.common.versioning.records.horizons import with_horizon
+from dynacache.core.versioning.records import packed
+from dynacache.core.versioning.records.horizons import with_horizon
 from sim.checkers import i01_acknowledged
 from sim.checkers.case import Case
 from sim.recording.history import StoreCause

@@ -1,4 +1,4 @@
-from dynacache.common.versioning.records import packed
+from dynacache.core.versioning.records import packed
 from dynacache.types import Level
 from sim.checkers.i01_acknowledged import check
 from sim.options import Options

@@ -3,7 +3,7 @@ from typing import Any
 import attrs
 
 from dynacache.common.versioning.hybrid_clock import without_counter
-from dynacache.common.versioning.records import packed
+from dynacache.core.versioning.records import packed
 from sim.checkers.i02_convergence import check
 from sim.faults.schedule import Fault
 from sim.recording.evidence import Evidence, MachineEvent

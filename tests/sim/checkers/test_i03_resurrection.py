@@ -1,6 +1,6 @@
 import attrs
 
-from dynacache.common.versioning.records import packed
+from dynacache.core.versioning.records import packed
 from sim.checkers.i03_resurrection import check
 from sim.faults.schedule import Fault
 from sim.recording.evidence import MachineEvent

@@ -2,7 +2,7 @@ import attrs
 
 from dynacache.common.versioning import kernel
 from dynacache.common.versioning.layout import decode, encode
-from dynacache.common.versioning.records import packed
+from dynacache.core.versioning.records import packed
 from sim.checkers.i04_siblings import check
 from sim.recording.history import OperationKind, OperationRecord, StoreCause
 from tests.sim.story import KEY, Story

@@ -2,10 +2,11 @@ from random import Random
 
 import pytest
 
-from dynacache.common.datatypes.collections import Terms, perform
 from dynacache.common.datatypes.operations import OPERATIONS
-from dynacache.common.datatypes.sorted_views import SortedViews
-from dynacache.common.versioning.records import packed
+from dynacache.core.datatypes.collections import Terms, perform
+from dynacache.core.datatypes.implementations import IMPLEMENTATIONS
+from dynacache.core.datatypes.sorted_views import SortedViews
+from dynacache.core.versioning.records import packed
 from dynacache.types import Level
 from sim.checkers.i05_collections import check
 from sim.faults.schedule import Fault
@@ -25,7 +26,7 @@ def give_life(story: Story, node: str, expire_ms: int) -> None:
     add = next(each for each in OPERATIONS.values() if each.name == "set.add")
     story.ticks += 1
     performed = perform(
-        story.held[node, KEY], KEY, add.type_code, add.operate, [[b"u1"]], issuer=story.issuers[node],
+        story.held[node, KEY], KEY, add.type_code, IMPLEMENTATIONS[add.number], [[b"u1"]], issuer=story.issuers[node],
         time=(story.now_ms() << 16) + story.ticks, now_ms=story.now_ms(), terms=Terms(expire_ms), random=Random(1),
         sorted_views=SortedViews.standalone(),
     )  # fmt: skip

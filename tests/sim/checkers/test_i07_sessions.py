@@ -5,7 +5,7 @@ from typing import Any
 import attrs
 import pytest
 
-from dynacache.common.versioning.records.context import make_context
+from dynacache.core.versioning.records.context import make_context
 from dynacache.types import Level, MissReason
 from sim.checkers.i07_sessions import check
 from sim.recording.history import OperationKind, OperationRecord, StoreCause

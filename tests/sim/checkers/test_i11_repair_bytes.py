@@ -4,9 +4,9 @@ import attrs
 import pytest
 
 from dynacache.common.versioning.actors import ActorIssuer
-from dynacache.common.versioning.collections.record import flat
-from dynacache.common.versioning.collections.write import Edit
 from dynacache.common.versioning.kernel import SIBLING_LIMIT
+from dynacache.core.versioning.collections.record import flat
+from dynacache.core.versioning.collections.write import Edit
 from sim.checkers.i11_repair_bytes import (
     BYTES_A_DIFFERENCE,
     BYTES_A_ROUND,
@@ -18,7 +18,7 @@ from sim.checkers.i11_repair_bytes import (
 from sim.options import Options
 from sim.recording.evidence import Evidence, NodeSnapshot, Traffic
 from sim.recording.history import StoreCause, StoreEvent
-from tests.common.versioning.builders import collect, put
+from tests.core.versioning.builders import collect, put
 
 OPTIONS = Options(value_bytes_maximum=10)
 ALLOWED = FIXED_BYTES + 3 * (BYTES_A_DIFFERENCE + SIBLING_LIMIT * 10) + 2 * BYTES_A_ROUND

@@ -3,7 +3,7 @@ import pytest
 
 from dynacache.common.versioning import kernel
 from dynacache.common.versioning.layout import decode, encode
-from dynacache.common.versioning.records.context import make_context
+from dynacache.core.versioning.records.context import make_context
 from sim.checkers.i14_dots import check
 from sim.recording.history import OperationKind, StoreCause
 from tests.sim.story import FINGERPRINT, KEY, Story

@@ -5,7 +5,7 @@ from typing import Any
 import attrs
 import pytest
 
-from dynacache.common.versioning.records import packed
+from dynacache.core.versioning.records import packed
 from dynacache.types import KeyChange
 from sim.checkers.i17_events import check
 from sim.recording.evidence import Evidence, KeyHappening, Notification, Subscriber

@@ -5,7 +5,7 @@ from collections import Counter
 import attrs
 import pytest
 
-from dynacache.common.versioning.records.packed import time_of
+from dynacache.core.versioning.records.packed import time_of
 from dynacache.types import Level, MissReason
 from sim.checkers.exemptions import counting, used
 from sim.checkers.i21_history import check

@@ -4,12 +4,12 @@ import attrs
 import msgpack
 import pytest
 
-from dynacache.common.datatypes.counter import increment
 from dynacache.common.versioning.expiry import remains
 from dynacache.common.versioning.kernel import State
 from dynacache.common.versioning.layout import MANY, decode, encode
-from dynacache.common.versioning.records import packed
-from dynacache.common.versioning.records.last_write_wins import keep_newest
+from dynacache.core.datatypes.counter import increment
+from dynacache.core.versioning.records import packed
+from dynacache.core.versioning.records.last_write_wins import keep_newest
 from sim.checkers import i01_acknowledged, i04_siblings, i14_dots
 from sim.recording.evidence import CatalogueEvent, Discarded
 from sim.recording.history import StoreCause

@@ -5,7 +5,7 @@ from collections import Counter
 import attrs
 import pytest
 
-from dynacache.common.datatypes import counter
+from dynacache.core.datatypes import counter
 from dynacache.types import Level
 from sim.checkers import i21_history, i29_one_decider, i41_one_winner, shares
 from sim.checkers.exemptions import counting, used

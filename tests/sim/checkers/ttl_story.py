@@ -3,7 +3,7 @@
 import msgpack
 
 from dynacache.common.versioning.attachments import attach_sliding_ttl
-from dynacache.common.versioning.records import packed
+from dynacache.core.versioning.records import packed
 from sim.checkers.i03_ttls import check
 from sim.options import Options
 from sim.recording.evidence import CatalogueEvent

@@ -12,10 +12,10 @@ from dynacache.client.handles.hashes import Hash
 from dynacache.client.handles.lists import List
 from dynacache.client.handles.sets import SetOf
 from dynacache.client.handles.sorted_sets import SortedSet
-from dynacache.common.datatypes.reading import read
 from dynacache.common.namespaces.names import qualify
 from dynacache.common.placement.partitions import partition_of_key
-from dynacache.common.versioning.records import packed
+from dynacache.core.datatypes.reading import read
+from dynacache.core.versioning.records import packed
 from sim.cluster import SimulatedCluster
 from tests.sim.healing.histories import CUT_S, EARLY_S, FIRST_TTL_S, HEAL_S, LATE_S, LOOK_S, MINORITY, NEVER, History
 from tests.sim.healing.oracle import TOLERANCE_S

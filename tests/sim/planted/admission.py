@@ -2,11 +2,11 @@
 
 from collections.abc import Callable
 
-from dynacache.common.events import Message
 from dynacache.core.admission import core
 from dynacache.core.admission.coordinators import ANY_NODE, Coordinators
 from dynacache.core.admission.lanes import CREDIT_LIMIT
 from dynacache.core.admission.shedding import Waited
+from dynacache.core.events import Message
 from sim.directed.crowds import crowd_at_a_slow_node
 from sim.runner.run import Scenario
 from tests.sim.planted.bug import Bug, Patch

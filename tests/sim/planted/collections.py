@@ -11,19 +11,19 @@ from typing import Any, Final
 import attrs
 import msgpack
 
-from dynacache.common.datatypes import additions, collections
 from dynacache.common.versioning import ttl_changes
-from dynacache.common.versioning.collections import merge as collection_merge
-from dynacache.common.versioning.collections import write as collection_write
-from dynacache.common.versioning.collections.cells import Cells, listed
-from dynacache.common.versioning.collections.pages import Pages, unpack_page
-from dynacache.common.versioning.collections.record import Collection, decode_collection, encode_collection, flat
-from dynacache.common.versioning.collections.write import Edit
 from dynacache.common.versioning.kernel import State
-from dynacache.common.versioning.records import packed
 from dynacache.core.coordinator.read import replica_reads
 from dynacache.core.coordinator.read.collection_calls import CollectionReader
+from dynacache.core.datatypes import additions, collections
 from dynacache.core.repair.hints import store as hints
+from dynacache.core.versioning.collections import merge as collection_merge
+from dynacache.core.versioning.collections import write as collection_write
+from dynacache.core.versioning.collections.cells import Cells, listed
+from dynacache.core.versioning.collections.pages import Pages, unpack_page
+from dynacache.core.versioning.collections.record import Collection, decode_collection, encode_collection, flat
+from dynacache.core.versioning.collections.write import Edit
+from dynacache.core.versioning.records import packed
 from dynacache.types import Level
 from sim.directed.script import Script
 from sim.recording.history import OperationKind

@@ -7,8 +7,8 @@ writer comes later.
 from collections.abc import Callable
 from typing import Any, Final
 
-from dynacache.common.datatypes import bit_layers, bitmaps, collections, hashes, hyperloglogs, lists
 from dynacache.common.versioning.hybrid_clock import timestamp_at
+from dynacache.core.datatypes import bit_layers, bitmaps, collections, hashes, hyperloglogs, lists
 from tests.sim.planted.bug import Bug, Patch
 from tests.sim.planted.collections import apart
 

@@ -5,9 +5,9 @@ from typing import Any
 
 import attrs
 
-from dynacache.common.events import HTTP_ROUTING, RoutingPolicy
 from dynacache.core.coordinator.request.routing import Router
 from dynacache.core.coordinator.transaction.transaction import Transaction
+from dynacache.core.events import HTTP_ROUTING, RoutingPolicy
 from dynacache.core.redis import native, spread
 from dynacache.core.redis.client import Client
 from dynacache.core.redis.commands import key_copies, lists, member_moves, transactions

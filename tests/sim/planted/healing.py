@@ -7,7 +7,6 @@ into twenty.
 from collections.abc import Callable
 from typing import Any
 
-from dynacache.common.versioning.records import packed
 from dynacache.core.coordinator.read.replica_reads import ReplicaReads
 from dynacache.core.node.health.lost_coordinators import LostCoordinators
 from dynacache.core.node.health.quarantine import Quarantine
@@ -16,6 +15,7 @@ from dynacache.core.repair.anti_entropy.core import AntiEntropy
 from dynacache.core.repair.anti_entropy.responder import Responder
 from dynacache.core.repair.hints.replay import HintReplay
 from dynacache.core.storage.eviction.ghosts import Ghosts
+from dynacache.core.versioning.records import packed
 from sim.directed.script import Script
 from sim.recording.history import OperationKind
 from sim.runner.run import Scenario

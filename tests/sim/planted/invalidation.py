@@ -8,8 +8,6 @@ import attrs
 from dynacache.common.versioning import kernel
 from dynacache.common.versioning.attachments import join_tags, tags_of
 from dynacache.common.versioning.hybrid_clock import milliseconds, timestamp_at
-from dynacache.common.versioning.records.context import reaches
-from dynacache.common.versioning.records.packed import TAGGED
 from dynacache.common.wire.marker_names import marker_name
 from dynacache.core.coordinator.local.fills import parse_fill
 from dynacache.core.coordinator.transaction import operations
@@ -23,6 +21,8 @@ from dynacache.core.node.health.clock_watch import ClockWatch
 from dynacache.core.storage.engine import Engine
 from dynacache.core.storage.invalidation import Invalidation
 from dynacache.core.storage.markers import Markers, _NamespaceMarkers
+from dynacache.core.versioning.records.context import reaches
+from dynacache.core.versioning.records.packed import TAGGED
 from sim.directed.script import Script
 from sim.faults.draw import node_names
 from sim.recording.history import OperationKind

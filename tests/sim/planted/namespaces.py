@@ -6,7 +6,6 @@ from typing import Any
 from dynacache.common.namespaces.names import qualify
 from dynacache.common.versioning.attachments import value_start
 from dynacache.common.versioning.hybrid_clock import timestamp_at
-from dynacache.common.versioning.records.packed import SLIDING, TAGGED
 from dynacache.common.wire.messages import DONE
 from dynacache.core.coordinator.push.key_events import KeyEvents, Subscription
 from dynacache.core.coordinator.push.subscriptions import Batch
@@ -17,6 +16,7 @@ from dynacache.core.storage.cleanup import Cleanup
 from dynacache.core.storage.invalidation import Invalidation
 from dynacache.core.storage.memory.admission import RoomMaker
 from dynacache.core.storage.store import Store
+from dynacache.core.versioning.records.packed import SLIDING, TAGGED
 from sim.checkers.i35_reported_expiries import PREFIX
 from sim.directed.script import Script
 from sim.recording.history import OperationKind

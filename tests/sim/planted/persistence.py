@@ -5,8 +5,8 @@ from typing import Any
 
 import attrs
 
-from dynacache.common.events import Effects
 from dynacache.core.coordinator.write.replica import Replica
+from dynacache.core.events import Effects
 from dynacache.core.persistence.core import PersistentNode
 from dynacache.core.persistence.records import RecordChanges
 from dynacache.core.persistence.state import StateLoader

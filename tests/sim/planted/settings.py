@@ -6,10 +6,10 @@ from typing import Any
 from dynacache.common.namespaces.settings import NamespaceSettings
 from dynacache.common.versioning.kernel import FILL, Version
 from dynacache.common.versioning.layout import KIND_AT
-from dynacache.common.versioning.records import last_write_wins, packed
 from dynacache.core.coordinator.read.operation import ReadOperation
 from dynacache.core.coordinator.write.writer import PlainSet, Writer
 from dynacache.core.storage import engine
+from dynacache.core.versioning.records import last_write_wins, packed
 from sim.directed.script import Script
 from sim.recording.history import OperationKind
 from sim.runner.run import Scenario

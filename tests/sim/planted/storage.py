@@ -4,7 +4,6 @@ from collections.abc import Callable
 from typing import Any
 
 from dynacache.common.versioning.layout import KIND_AT
-from dynacache.common.versioning.records import packed
 from dynacache.core.repair.hints.store import HintStore
 from dynacache.core.storage.engine import Engine
 from dynacache.core.storage.eviction.evictor import Evictor
@@ -13,6 +12,7 @@ from dynacache.core.storage.memory.admission import RoomMaker
 from dynacache.core.storage.overwrites import Overwrites
 from dynacache.core.storage.store import Store
 from dynacache.core.storage.tables import Table
+from dynacache.core.versioning.records import packed
 from sim.directed.script import Script
 from sim.recording.history import OperationKind
 from sim.runner.run import Scenario

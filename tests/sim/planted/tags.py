@@ -6,12 +6,12 @@ In all scenarios client 1 writes at the first owner, which has missed the invali
 from collections.abc import Callable
 from typing import Any, Final
 
-from dynacache.common.datatypes import collections
-from dynacache.common.versioning import invalidation_rules
-from dynacache.common.versioning.collections import invalidation as collection_invalidation
-from dynacache.common.versioning.collections import write as collection_write
-from dynacache.common.versioning.collections.cells import make_cell
 from dynacache.common.versioning.kernel import Version
+from dynacache.core.datatypes import collections
+from dynacache.core.versioning import invalidation_rules
+from dynacache.core.versioning.collections import invalidation as collection_invalidation
+from dynacache.core.versioning.collections import write as collection_write
+from dynacache.core.versioning.collections.cells import make_cell
 from dynacache.types import Level
 from sim.directed.script import Script
 from sim.recording.history import OperationKind

@@ -13,9 +13,9 @@ import attrs
 from dynacache.common.versioning import kernel, ttl_changes
 from dynacache.common.versioning.actors import Actor, Dot
 from dynacache.common.versioning.kernel import State, Version
-from dynacache.common.versioning.records import packed, writing
 from dynacache.core.coordinator.read.operation import ReadOperation
 from dynacache.core.node import Node
+from dynacache.core.versioning.records import packed, writing
 from sim.directed.script import Script
 from sim.recording.history import OperationKind
 from sim.runner.run import Scenario

@@ -1,7 +1,7 @@
 import pytest
 
 from dynacache.common.versioning.layout import decode
-from dynacache.common.versioning.records import packed
+from dynacache.core.versioning.records import packed
 from sim.recording.history import StoreCause
 from sim.recording.ledger import Ledger, Seen, covered, dots_of, is_spent
 from tests.sim.checkers.ttl_story import Lived

@@ -1,6 +1,6 @@
 """Joins, leaves and removals in the ring model.
 
-These rules specify ``common.placement.ring_rules``, ``ring_change`` and ``ring_removal``, which must follow them.
+These rules specify ``core.placement.ring_rules``, ``ring_change`` and ``ring_removal``, which must follow them.
 Each ``mutation`` breaks one rule.
 """
 

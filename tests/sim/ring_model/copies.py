@@ -1,7 +1,7 @@
 """Member tables and state transfer in the ring model.
 
 A request carries its sender's table, and is served only if the receiver has the same one. This fences state
-transfers. The rules specify ``common.placement.continuity`` and ``repair.transfer.warming``, and apply to every
+transfers. The rules specify ``core.placement.continuity`` and ``repair.transfer.warming``, and apply to every
 kind of ring change. Each ``mutation`` breaks one rule.
 """
 

@@ -4,16 +4,16 @@ from typing import Any
 
 import pytest
 
-from dynacache.client.encoding import compression
-from dynacache.common.datatypes import sorted_views
-from dynacache.common.versioning.collections import pages
-from dynacache.common.versioning.collections.cells import Cells
-from dynacache.common.versioning.collections.pages import pages_of
-from dynacache.common.versioning.records import page_diff
-from dynacache.common.versioning.records.page_diff import gain
+from dynacache.common.encoding import compression
 from dynacache.common.wire.messages import GET, PAYLOAD_COMPRESSED
 from dynacache.core.coordinator.read import repair as read_repair
+from dynacache.core.datatypes import sorted_views
 from dynacache.core.observability import hot_keys
+from dynacache.core.versioning.collections import pages
+from dynacache.core.versioning.collections.cells import Cells
+from dynacache.core.versioning.collections.pages import pages_of
+from dynacache.core.versioning.records import page_diff
+from dynacache.core.versioning.records.page_diff import gain
 from sim.options import Options
 from sim.runner.replaced import replaced
 from sim.runner.run import run

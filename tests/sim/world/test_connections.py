@@ -5,9 +5,9 @@ from typing import Any
 import attrs
 import pytest
 
-from dynacache.common.events import Blocked, Connected, Disconnected
 from dynacache.common.wire.codec import frame_of_messages
 from dynacache.common.wire.handshake import Acceptor, Initiator
+from dynacache.core.events import Blocked, Connected, Disconnected
 from dynacache.types import Role
 from sim.scenario.draws import Draws
 from sim.world.connections import FRAME_TIMEOUT_S, HELLO_TIMEOUT_S, Connections

@@ -1,7 +1,7 @@
 """Gauges and snapshots: what is read agrees with the node, and reading changes nothing."""
 
 from dynacache.common.versioning.actors import ActorIssuer
-from dynacache.common.versioning.records import packed
+from dynacache.core.versioning.records import packed
 from sim.options import Options
 from sim.recording.history import OperationKind
 from sim.workload.operations import Operation

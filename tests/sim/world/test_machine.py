@@ -4,7 +4,7 @@ from itertools import pairwise
 
 import pytest
 
-from dynacache.common.events import LoopLag
+from dynacache.core.events import LoopLag
 from dynacache.core.node import Node
 from sim.options import Options
 from sim.recording.history import OperationKind, StoreCause

@@ -1,6 +1,6 @@
 """The recorder: one order for all, a hash that sees every byte and moment, accounts by phase."""
 
-from dynacache.common.events import Note
+from dynacache.core.events import Note
 from sim.world.heap import Heap
 from sim.world.recorder import Recorder
 

@@ -3,9 +3,9 @@
 import pytest
 
 from dynacache.common.versioning.actors import ActorIssuer
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire.marker_names import FLUSH, marker_name
 from dynacache.core.node import Node
+from dynacache.core.versioning.records import packed
 from sim.options import Options
 from sim.world.rest import differing, settled_partitions
 from sim.world.world import World

@@ -12,7 +12,7 @@ from dynacache.cli.bench.load.job import Job
 from dynacache.common.parsing import format_address
 from dynacache.common.placement.placement import Placement
 from dynacache.common.placement.table import MemberTable
-from dynacache.common.security.tls.contexts import client_context
+from dynacache.common.tls.contexts import client_context
 from dynacache.common.wire.codec import frame_of_messages
 from dynacache.common.wire.framing import FrameReader
 from dynacache.common.wire.handshake import NONCE_BYTES, Initiator

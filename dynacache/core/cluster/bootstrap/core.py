@@ -23,13 +23,10 @@ from contextlib import suppress
 import attrs
 
 from dynacache.common import features
-from dynacache.common.events import Address
 from dynacache.common.parsing import format_address
-from dynacache.common.placement.bootstrap_record import MAX_FOUNDERS, BootstrapRecord, Candidate
 from dynacache.common.placement.checks import WireValueError, integer
 from dynacache.common.placement.partitions import partition_count_for, partition_shift
 from dynacache.common.placement.table import MAX_REPLICATION_FACTOR, NOT_IN_RING, MemberState, MemberTable
-from dynacache.common.placement.zone_names import misspelling, new_zone_refusal
 from dynacache.core.cluster.bootstrap.founding import Founding
 from dynacache.core.cluster.bootstrap.messages import (
     REASON_LIMIT_CHARACTERS,
@@ -47,6 +44,9 @@ from dynacache.core.cluster.bootstrap.messages import (
 from dynacache.core.cluster.bootstrap.outcome import BootstrapOutcome, Failed, Founded, Joined, outcome_of
 from dynacache.core.cluster.bootstrap.pacing import ASK_INTERVAL_S, Pacing
 from dynacache.core.cluster.bootstrap.split import Split
+from dynacache.core.events import Address
+from dynacache.core.placement.bootstrap_record import MAX_FOUNDERS, BootstrapRecord, Candidate
+from dynacache.core.placement.zone_names import misspelling, new_zone_refusal
 from dynacache.errors import (
     AddressInUse,
     ClusterMismatch,

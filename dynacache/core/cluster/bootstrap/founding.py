@@ -23,9 +23,9 @@ from collections.abc import Iterable
 import attrs
 
 from dynacache.common.features import OLDEST_VERSION
-from dynacache.common.placement.bootstrap_record import Candidate, Incarnations
 from dynacache.common.placement.checks import U64_MAX
 from dynacache.core.cluster.bootstrap.messages import MAX_CANDIDATES, Lock, Numbers, Promise, Standing
+from dynacache.core.placement.bootstrap_record import Candidate, Incarnations
 from dynacache.types import NodeId
 
 MAX_RENUMBERINGS = 3

@@ -9,16 +9,16 @@ from collections.abc import Callable, Mapping
 import attrs
 
 from dynacache.common.features import OLDEST_VERSION, STEP_THROUGH
-from dynacache.common.placement.bootstrap_record import (
+from dynacache.common.placement.checks import WireValueError, integer, parsed_once, sequence, shown, text
+from dynacache.common.placement.partitions import partition_shift
+from dynacache.common.placement.table import MAX_REPLICATION_FACTOR, NODE_ID_LIMIT_CHARACTERS, MemberTable
+from dynacache.core.placement.bootstrap_record import (
     MAX_FOUNDERS,
     BootstrapRecord,
     Candidate,
     Incarnations,
     incarnations_from_wire,
 )
-from dynacache.common.placement.checks import WireValueError, integer, parsed_once, sequence, shown, text
-from dynacache.common.placement.partitions import partition_shift
-from dynacache.common.placement.table import MAX_REPLICATION_FACTOR, NODE_ID_LIMIT_CHARACTERS, MemberTable
 from dynacache.types import NodeId
 
 MAX_CANDIDATES = 2 * MAX_FOUNDERS

@@ -8,9 +8,9 @@ being removed, starts OUTSIDE with a new membership.
 
 import attrs
 
-from dynacache.common.placement.bootstrap_record import BootstrapRecord, Candidate
 from dynacache.common.placement.checks import U64_MAX, WireValueError, integer
 from dynacache.common.placement.table import NOT_IN_RING, MemberEntry, MemberState, MemberTable
+from dynacache.core.placement.bootstrap_record import BootstrapRecord, Candidate
 from dynacache.errors import DynacacheError, StartupError
 
 _GONE = frozenset({MemberState.LEFT, MemberState.REMOVED, MemberState.REMOVING})

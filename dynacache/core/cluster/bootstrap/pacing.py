@@ -9,7 +9,7 @@ from collections.abc import Collection, Hashable, Mapping
 
 import attrs
 
-from dynacache.common.events import Address
+from dynacache.core.events import Address
 
 ASK_INTERVAL_S = 0.2
 """The shortest pause between repeats."""

@@ -1,1 +1,1 @@
-"""Ring changes: joins, leaves and removals. The rules are in ``common.placement.ring_rules``."""
+"""Ring changes: joins, leaves and removals. The rules are in ``core.placement.ring_rules``."""

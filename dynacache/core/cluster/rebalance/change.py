@@ -23,10 +23,15 @@ from collections.abc import Callable, Mapping
 import attrs
 from pyroaring import BitMap
 
-from dynacache.common.events import ConnectionId, Message
 from dynacache.common.placement.identity import has_machine
 from dynacache.common.placement.placement import Placement
-from dynacache.common.placement.ring_rules import (
+from dynacache.common.placement.table import MemberEntry, MemberState
+from dynacache.common.wire.messages import FENCE
+from dynacache.config.cluster import ClusterConfig
+from dynacache.core.cluster.rebalance.confirmations import Confirmations, Copies
+from dynacache.core.cluster.rebalance.removal import Removals, Ring
+from dynacache.core.events import ConnectionId, Message
+from dynacache.core.placement.ring_rules import (
     TRANSITIONS,
     blocking,
     enough_know,
@@ -35,11 +40,6 @@ from dynacache.common.placement.ring_rules import (
     witnesses,
     yields_to,
 )
-from dynacache.common.placement.table import MemberEntry, MemberState
-from dynacache.common.wire.messages import FENCE
-from dynacache.config.cluster import ClusterConfig
-from dynacache.core.cluster.rebalance.confirmations import Confirmations, Copies
-from dynacache.core.cluster.rebalance.removal import Removals, Ring
 from dynacache.core.repair.ports import Handler, RepairPort
 from dynacache.errors import InvalidRequest
 from dynacache.types import NodeId

@@ -10,12 +10,12 @@ from typing import Protocol
 import attrs
 from pyroaring import BitMap
 
-from dynacache.common.events import ConnectionId, Message
-from dynacache.common.placement.ring_rules import IN_RING, blocking, removal_may_count, stalemate
 from dynacache.common.placement.table import MemberEntry, MemberTable
 from dynacache.common.wire.peers import Fence, Fenced, unnumbered
 from dynacache.common.wire.positions import REQUEST_ID_AT
 from dynacache.common.wire.rows import build, unpack
+from dynacache.core.events import ConnectionId, Message
+from dynacache.core.placement.ring_rules import IN_RING, blocking, removal_may_count, stalemate
 from dynacache.core.repair.ports import RepairPort
 from dynacache.core.repair.replica_state import pack_state, unpack_state
 from dynacache.types import NodeId

@@ -28,7 +28,10 @@ from typing import Protocol
 import attrs
 
 from dynacache.common.placement.placement import Placement
-from dynacache.common.placement.ring_rules import (
+from dynacache.common.placement.table import MemberEntry, MemberState, MemberTable
+from dynacache.config.cluster import ClusterConfig
+from dynacache.core.cluster.rebalance.confirmations import Confirmations
+from dynacache.core.placement.ring_rules import (
     IN_RING,
     TRANSITIONS,
     blocking,
@@ -37,9 +40,6 @@ from dynacache.common.placement.ring_rules import (
     reprieved,
     sets_of,
 )
-from dynacache.common.placement.table import MemberEntry, MemberState, MemberTable
-from dynacache.config.cluster import ClusterConfig
-from dynacache.core.cluster.rebalance.confirmations import Confirmations
 from dynacache.core.repair.ports import RepairPort
 from dynacache.errors import InvalidRequest
 from dynacache.types import NodeId

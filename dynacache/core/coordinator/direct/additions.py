@@ -15,13 +15,8 @@ from functools import partial
 from operator import attrgetter
 from typing import Any, Final
 
-from dynacache.common.datatypes.additions import ADDING, count, takes_additions
-from dynacache.common.datatypes.collections import Terms, perform
-from dynacache.common.datatypes.members import NotYet
 from dynacache.common.datatypes.operations import OPERATIONS
-from dynacache.common.events import ConnectionId
 from dynacache.common.namespaces.settings import NamespaceSettings
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire.limits import NEARLY_FULL_SHARE
 from dynacache.common.wire.messages import CALL, FLAG_PREVIOUS, INCREMENT, NUMBER, RESULT, SET
 from dynacache.common.wire.peers import CHECK_ADDITIONS, CHECK_TTL
@@ -41,8 +36,14 @@ from dynacache.core.coordinator.transaction.update import Update, as_one_record
 from dynacache.core.coordinator.transaction.updater import Updater
 from dynacache.core.coordinator.write.group import SMALL_BYTES
 from dynacache.core.coordinator.write.write import Answer
+from dynacache.core.datatypes.additions import ADDING, count, takes_additions
+from dynacache.core.datatypes.collections import Terms, perform
+from dynacache.core.datatypes.implementations import IMPLEMENTATIONS
+from dynacache.core.datatypes.members import NotYet
+from dynacache.core.events import ConnectionId
 from dynacache.core.runtime.routes import Route
 from dynacache.core.storage.records import is_tombstone
+from dynacache.core.versioning.records import packed
 from dynacache.errors import DynacacheError
 from dynacache.types import KeyChange, Level
 
@@ -276,7 +277,7 @@ class Additions:
             held,
             update.key,
             operation.type_code,
-            operation.operate,
+            IMPLEMENTATIONS[operation.number],
             arguments,
             issuer=issuer,
             time=time,

@@ -10,12 +10,12 @@ this node has evicted, and a replica reports any other value (``write.conflicts`
 
 import attrs
 
-from dynacache.common.datatypes.reading import read
 from dynacache.common.versioning.layout import KIND_AT, MANY, VALUE
-from dynacache.common.versioning.records import packed
 from dynacache.core.coordinator.local.store import LocalStore
 from dynacache.core.coordinator.push.key_events import KeyEvents
+from dynacache.core.datatypes.reading import read
 from dynacache.core.runtime.routes import Route
+from dynacache.core.versioning.records import packed
 
 
 @attrs.frozen

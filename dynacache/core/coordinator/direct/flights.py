@@ -8,8 +8,6 @@ Like the parts of a turn, it puts its messages into ``Turn.effects``.
 
 from typing import Any, Final
 
-from dynacache.common.datatypes.reading import read
-from dynacache.common.events import ConnectionId, Message
 from dynacache.common.wire.messages import DELETE, RESULT, SET, WRITE, WRITE_ACK
 from dynacache.common.wire.positions import ACK_CONFLICTS_AT
 from dynacache.core.coordinator.direct.runs import Item, Run
@@ -17,6 +15,8 @@ from dynacache.core.coordinator.read.reply import metadata_of
 from dynacache.core.coordinator.request.key_order import KeyOrder
 from dynacache.core.coordinator.write.operation_ids import FOUND_NOTHING
 from dynacache.core.coordinator.write.writer import Writer
+from dynacache.core.datatypes.reading import read
+from dynacache.core.events import ConnectionId, Message
 from dynacache.core.runtime.turn import NO_CLIENT
 
 _FLIGHT_COST: Final = 96

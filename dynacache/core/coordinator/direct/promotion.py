@@ -7,7 +7,6 @@ from collections.abc import Callable
 
 import attrs
 
-from dynacache.common.events import ConnectionId, Message
 from dynacache.common.wire.messages import DONE
 from dynacache.core.coordinator.direct.flights import Flight, Flights, is_plain_acknowledgement
 from dynacache.core.coordinator.direct.runs import Item, Run
@@ -15,6 +14,7 @@ from dynacache.core.coordinator.dispatch.many import ManyReplies
 from dynacache.core.coordinator.request.key_order import LOOPBACK
 from dynacache.core.coordinator.write.group import WRITE_BYTES, GroupOptions, Outbox, WriteGroup
 from dynacache.core.coordinator.write.write import Answer, Write
+from dynacache.core.events import ConnectionId, Message
 from dynacache.core.runtime.in_flight import Pending, Promotion
 from dynacache.core.runtime.turn import NO_CLIENT
 

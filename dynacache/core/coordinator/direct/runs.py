@@ -13,12 +13,10 @@ must be forwarded, that has a hint on this node, or whose owners are changing, s
 from collections.abc import Callable
 from typing import Any, Final
 
-from dynacache.common.events import ConnectionId, Message, RoutingPolicy
 from dynacache.common.namespaces.names import namespace_prefix, without_factor
 from dynacache.common.namespaces.settings import DEFAULTS, NEVER_MS, NamespaceSettings
 from dynacache.common.placement.partitions import partition_of_key
 from dynacache.common.versioning.attachments import pack_tags
-from dynacache.common.versioning.records.packed import FILL, SLIDING, TAGGED
 from dynacache.common.wire.deadlines import AGE_SLACK_MS
 from dynacache.common.wire.messages import (
     DELETE,
@@ -40,10 +38,12 @@ from dynacache.core.coordinator.request.key_order import LOOPBACK
 from dynacache.core.coordinator.request.parse import OPERATION_ID_LIMIT_BYTES, TTL_LIMIT_MS
 from dynacache.core.coordinator.write.quorum import Quorum
 from dynacache.core.coordinator.write.write import Answer
+from dynacache.core.events import ConnectionId, Message, RoutingPolicy
 from dynacache.core.runtime.cluster_view import ClusterView
 from dynacache.core.runtime.routes import Route
 from dynacache.core.runtime.timeline import timeout_class_ms
 from dynacache.core.storage import primitives
+from dynacache.core.versioning.records.packed import FILL, SLIDING, TAGGED
 from dynacache.errors import DynacacheError
 from dynacache.types import Level
 

@@ -14,9 +14,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from dynacache.common import fast_paths
-from dynacache.common.datatypes.additions import ADDING
 from dynacache.common.datatypes.operations import OPERATIONS, is_read
-from dynacache.common.events import ConnectionId
 from dynacache.common.namespaces.settings import DEFAULTS, NamespaceSettings
 from dynacache.common.wire.messages import CALL, GET, INCREMENT, SET, USER_KEY_LIMIT_BYTES
 from dynacache.common.wire.requests import ACCUMULATING, KEY_AT, KEYED, RID_AT, position
@@ -32,6 +30,8 @@ from dynacache.core.coordinator.direct.runs import VALUE_LIMIT_BYTES
 from dynacache.core.coordinator.dispatch.fast_path import PLANS_LIMIT, FastPath
 from dynacache.core.coordinator.request.origin import Origin
 from dynacache.core.coordinator.transaction.coalescing import Coalescer
+from dynacache.core.datatypes.additions import ADDING
+from dynacache.core.events import ConnectionId
 from dynacache.core.runtime.routes import Route
 from dynacache.core.storage import primitives
 from dynacache.errors import DynacacheError

@@ -10,8 +10,6 @@ from typing import Any, Final
 
 import attrs
 
-from dynacache.common.events import ConnectionId, Message
-from dynacache.common.metadata.namespaces import Namespaces
 from dynacache.common.namespaces.settings import NamespaceSettings
 from dynacache.common.placement.partitions import partition_of_key
 from dynacache.common.versioning.marks import parse_mark
@@ -39,6 +37,8 @@ from dynacache.core.coordinator.transaction.context import TransactionContext
 from dynacache.core.coordinator.transaction.programs import Programs
 from dynacache.core.coordinator.transaction.reads import is_read
 from dynacache.core.coordinator.transaction.sliced import Sliced
+from dynacache.core.events import ConnectionId, Message
+from dynacache.core.metadata.namespaces import Namespaces
 from dynacache.errors import CrossPartition, InvalidRequest, LevelNotAvailable
 from dynacache.types import Level
 

@@ -14,12 +14,9 @@ from typing import Final
 
 import attrs
 
-from dynacache.common.events import Close, ConnectionId, Message
-from dynacache.common.metadata.namespaces import Namespaces
 from dynacache.common.namespaces.names import split, without_factor
 from dynacache.common.namespaces.settings import NamespaceSettings
 from dynacache.common.placement.partitions import fingerprint, partition_of_key
-from dynacache.common.versioning.records.context import Context, parse_context
 from dynacache.common.wire import lost_owners
 from dynacache.common.wire.codec import SKIPPED
 from dynacache.common.wire.limits import too_large
@@ -77,9 +74,12 @@ from dynacache.core.coordinator.transaction.coalescing import Coalescer
 from dynacache.core.coordinator.transaction.following_reads import FollowingRead
 from dynacache.core.coordinator.transaction.updater import Updater
 from dynacache.core.coordinator.write.writer import Writer
+from dynacache.core.events import Close, ConnectionId, Message
+from dynacache.core.metadata.namespaces import Namespaces
 from dynacache.core.runtime.cluster_view import ClusterView
 from dynacache.core.runtime.routes import Route
 from dynacache.core.runtime.turn import Turn
+from dynacache.core.versioning.records.context import Context, parse_context
 from dynacache.errors import ClockUnsafe, InvalidRequest, NotReady, error_from_code
 
 Handler = Callable[[ConnectionId, Message, int], None]

@@ -11,13 +11,10 @@ from typing import Any, Final
 
 import attrs
 
-from dynacache.common.events import ConnectionId, Message
-from dynacache.common.metadata.namespaces import Namespaces
 from dynacache.common.namespaces.names import NAME_AT, NAME_LENGTH_AT
 from dynacache.common.namespaces.settings import DEFAULTS, NEVER_MS, NamespaceSettings
 from dynacache.common.placement.partitions import key_hash, partition_of_key
 from dynacache.common.versioning.attachments import attach_sliding_ttl, pack_tags
-from dynacache.common.versioning.records.packed import FILL, SLIDING, TAGGED
 from dynacache.common.wire.dates import as_duration, is_date
 from dynacache.common.wire.messages import FLAG_METADATA, FLAG_RETRY, GET, SET, USER_KEY_LIMIT_BYTES
 from dynacache.common.wire.requests import KEY_AT, REQUESTS, position
@@ -31,7 +28,10 @@ from dynacache.core.coordinator.request.parse import OPERATION_ID_LIMIT_BYTES, T
 from dynacache.core.coordinator.request.routing import Router
 from dynacache.core.coordinator.write.group import BULK_BYTES
 from dynacache.core.coordinator.write.writer import Writer
+from dynacache.core.events import ConnectionId, Message
+from dynacache.core.metadata.namespaces import Namespaces
 from dynacache.core.runtime.cluster_view import ClusterView
+from dynacache.core.versioning.records.packed import FILL, SLIDING, TAGGED
 from dynacache.errors import DynacacheError
 from dynacache.types import Level
 

@@ -12,13 +12,13 @@ from collections.abc import Callable
 
 import attrs
 
-from dynacache.common.events import ConnectionId, Message
 from dynacache.common.namespaces.names import without_factor
 from dynacache.common.wire.messages import ERROR, MANY_LIMIT_KEYS, RESULT
 from dynacache.common.wire.requests import RID_AT, fields_of, single_writes
 from dynacache.core.coordinator.request.forward import LOOPBACK
 from dynacache.core.coordinator.request.key_order import WRITING, KeyOrder
 from dynacache.core.coordinator.request.namespaces import NO_FORWARDING
+from dynacache.core.events import ConnectionId, Message
 from dynacache.core.runtime.in_flight import InFlight, Pending
 from dynacache.errors import InvalidRequest, TimedOut
 

@@ -8,7 +8,6 @@ from typing import Final
 
 import attrs
 
-from dynacache.common.events import Message
 from dynacache.common.versioning.layout import KIND_AT, MANY
 from dynacache.common.wire.messages import SET
 from dynacache.common.wire.requests import position
@@ -17,6 +16,7 @@ from dynacache.core.coordinator.local.store import LocalStore
 from dynacache.core.coordinator.read.leases import Leases
 from dynacache.core.coordinator.request.parse import is_lease
 from dynacache.core.coordinator.request.routing import Router
+from dynacache.core.events import Message
 from dynacache.core.runtime.cluster_view import ClusterView
 from dynacache.core.runtime.routes import Route
 from dynacache.errors import InvalidContext

@@ -12,9 +12,7 @@ from functools import partial
 
 import attrs
 
-from dynacache.common.events import ConnectionId, Message
 from dynacache.common.placement.partitions import key_hash, partition_of_key
-from dynacache.common.versioning.records.ttl_extension import lacks_mark
 from dynacache.common.wire.messages import CALL, DELETE, INCREMENT, TRANSACT
 from dynacache.common.wire.requests import ACCUMULATING, CHANGING_ONLY_TTL, IN_BATCH, KEY_AT, field_of
 from dynacache.core.coordinator.dispatch.dispatcher import Dispatcher
@@ -24,7 +22,9 @@ from dynacache.core.coordinator.request.key_order import Queued
 from dynacache.core.coordinator.request.parse import Request
 from dynacache.core.coordinator.transaction.context import Read
 from dynacache.core.coordinator.transaction.read_policy import carries_ttl, level_of_read, read_need
+from dynacache.core.events import ConnectionId, Message
 from dynacache.core.runtime.routes import Route
+from dynacache.core.versioning.records.ttl_extension import lacks_mark
 from dynacache.errors import DynacacheError
 from dynacache.types import Level
 

@@ -22,7 +22,6 @@ from typing import Final
 
 import attrs
 
-from dynacache.common.events import ConnectionId, Message
 from dynacache.common.namespaces.names import user_key
 from dynacache.common.placement.partitions import HASH_BITS, SLOT_BITS, partition_of_key, slot_of
 from dynacache.common.wire.messages import GET
@@ -42,6 +41,7 @@ from dynacache.core.coordinator.request.lateness import with_timeout
 from dynacache.core.coordinator.request.origin import Origin, Sender
 from dynacache.core.coordinator.request.parse import timeout_of_write_ms
 from dynacache.core.coordinator.request.sequences import RETURNED
+from dynacache.core.events import ConnectionId, Message
 from dynacache.errors import DynacacheError, NotReady, Overloaded
 
 SEQUENCE_LIMIT_BYTES: Final = 256 * 1024

@@ -13,12 +13,12 @@ from dynacache.common.placement.partitions import fingerprint
 from dynacache.common.versioning.actors import active_since
 from dynacache.common.versioning.hybrid_clock import COUNTER_BITS, milliseconds, timestamp_at
 from dynacache.common.versioning.layout import EXPIRY_AT, KIND_AT, MANY, TIME_AT
-from dynacache.common.versioning.records.context import Context, covers
-from dynacache.common.versioning.records.fill_tokens import FillToken, make_fill_token, parse_fill_token
-from dynacache.common.versioning.records.packed import live_dot
 from dynacache.common.wire.metadata import META_CLOCK_LEAD_MS, META_LAST_CHANGE
 from dynacache.core.coordinator.local.store import LocalStore
 from dynacache.core.runtime.turn import Turn
+from dynacache.core.versioning.records.context import Context, covers
+from dynacache.core.versioning.records.fill_tokens import FillToken, make_fill_token, parse_fill_token
+from dynacache.core.versioning.records.packed import live_dot
 from dynacache.errors import InvalidContext
 
 

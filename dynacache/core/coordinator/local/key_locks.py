@@ -14,7 +14,7 @@ import attrs
 
 from dynacache.common.namespaces.names import without_factor
 from dynacache.common.versioning.layout import KIND_AT
-from dynacache.common.versioning.records.packed import MANY
+from dynacache.core.versioning.records.packed import MANY
 
 _HINTS_LIMIT_COUNT: Final = 4_096
 _MEMBER_BYTES: Final = 64

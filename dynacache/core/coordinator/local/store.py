@@ -9,23 +9,23 @@ from typing import Any, Final
 
 import attrs
 
-from dynacache.common.datatypes.reading import read
-from dynacache.common.datatypes.sorted_views import SortedViews
 from dynacache.common.versioning.actors import ActorIssuer
 from dynacache.common.versioning.hybrid_clock import COUNTER_BITS, milliseconds, timestamp_at
 from dynacache.common.versioning.kernel import COLLECTION
 from dynacache.common.versioning.layout import ENTRY_COUNT_AT, KIND_AT, RECORD_FLAGS_AT, decode
 from dynacache.common.versioning.pruning import PRUNE_ABOVE_ACTORS
-from dynacache.common.versioning.records import packed
-from dynacache.common.versioning.records.horizons import horizon_of, replaces
-from dynacache.common.versioning.records.ttl_extension import marked, missed_mark
 from dynacache.core.coordinator.local.key_locks import KeyLocks, Records
+from dynacache.core.datatypes.reading import read
+from dynacache.core.datatypes.sorted_views import SortedViews
 from dynacache.core.runtime.ports import HintPort
 from dynacache.core.runtime.routes import Route
 from dynacache.core.runtime.turn import Turn
 from dynacache.core.storage.engine import Engine
 from dynacache.core.storage.primitives import read_expiry
 from dynacache.core.storage.records import due_of
+from dynacache.core.versioning.records import packed
+from dynacache.core.versioning.records.horizons import horizon_of, replaces
+from dynacache.core.versioning.records.ttl_extension import marked, missed_mark
 from dynacache.errors import JustInvalidated, NeedsWhole, NotEnoughReplicas, OutOfMemory
 from dynacache.types import MissReason
 

@@ -1,9 +1,9 @@
 """How a replica reports its watermark (``storage.eviction.watermarks``) in the answers to reads and writes."""
 
 from dynacache.common.versioning.layout import KIND_AT, RECORD_FLAGS_AT
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire.peers import BELOW_WATERMARK
 from dynacache.core.storage.engine import Engine
+from dynacache.core.versioning.records import packed
 
 
 def absence(store: Engine, partition: int, key: bytes) -> int | None:

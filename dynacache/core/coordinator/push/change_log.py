@@ -15,15 +15,13 @@ from collections.abc import Callable
 
 import attrs
 
-from dynacache.common.events import ConnectionId, Message
 from dynacache.common.namespaces.names import without_factor
-from dynacache.common.security.grants import Grant
 from dynacache.common.wire.change_codes import CODE_BYTES, EVERYTHING, epoch_code, key_code
 from dynacache.common.wire.marker_names import FLUSH, parse_marker_name
 from dynacache.common.wire.messages import EVENTS, SUBSCRIBED, TRACK
-from dynacache.common.wire.named_changes import FLUSHED, UNKNOWN, change_digest, state_of
 from dynacache.common.wire.positions import SUBSCRIPTION_AT
 from dynacache.common.wire.requests import RID_AT, field_of
+from dynacache.core.coordinator.local.named_changes import FLUSHED, UNKNOWN, change_digest, state_of
 from dynacache.core.coordinator.push.named_log import NamedLog
 from dynacache.core.coordinator.push.subscriptions import (
     BATCH_LIMIT_BYTES,
@@ -32,7 +30,9 @@ from dynacache.core.coordinator.push.subscriptions import (
     Subscriber,
     Subscriptions,
 )
+from dynacache.core.events import ConnectionId, Message
 from dynacache.core.runtime.cluster_view import ClusterView
+from dynacache.core.security.grants import Grant
 from dynacache.errors import InvalidRequest, Overloaded
 
 FOLLOWERS_LIMIT = 4_096

@@ -18,7 +18,6 @@ from typing import Any, NamedTuple
 
 import attrs
 
-from dynacache.common.events import ConnectionId, Message
 from dynacache.common.namespaces.names import namespace_of, prefix, qualify, split
 from dynacache.common.wire.channel_names import is_sharded
 from dynacache.common.wire.fields import checked_bytes
@@ -38,6 +37,7 @@ from dynacache.common.wire.requests import RID_AT, fields_of
 from dynacache.common.wire.rows import build
 from dynacache.core.coordinator.push.first_messages import FirstMessages, Name, Pattern
 from dynacache.core.coordinator.push.subscriptions import BATCH_LIMIT_COUNT, Batch, Queue, Subscriptions
+from dynacache.core.events import ConnectionId, Message
 from dynacache.errors import InvalidRequest, Overloaded
 
 LISTENERS_LIMIT = 4_096

@@ -9,12 +9,12 @@ from random import Random
 
 import attrs
 
-from dynacache.common.events import ConnectionId, Message
 from dynacache.common.namespaces.names import check_prefix, without_factor
 from dynacache.common.wire.fields import checked_bytes
 from dynacache.common.wire.messages import KEY_LIMIT_BYTES, SUBSCRIBED
 from dynacache.common.wire.requests import RID_AT, fields_of
 from dynacache.core.coordinator.push.subscriptions import Queue, Subscriptions
+from dynacache.core.events import ConnectionId, Message
 from dynacache.errors import InvalidRequest
 from dynacache.types import KeyChange
 

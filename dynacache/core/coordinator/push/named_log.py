@@ -4,7 +4,7 @@ from typing import Final
 
 import attrs
 
-from dynacache.common.wire.named_changes import Subject
+from dynacache.core.coordinator.local.named_changes import Subject
 from dynacache.core.coordinator.push.subscriptions import Batch
 
 LIMIT_BYTES: Final = 1024 * 1024

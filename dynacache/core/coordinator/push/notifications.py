@@ -6,11 +6,11 @@ subscribers, and each of them receives it once. The Redis listener leaves out th
 
 import attrs
 
-from dynacache.common.metadata.namespaces import Namespaces
 from dynacache.common.namespaces.names import DEFAULT, ZERO, split
 from dynacache.common.namespaces.notifications import notifications_of, notifying_namespace
 from dynacache.core.coordinator.push.channels import Channels
 from dynacache.core.coordinator.push.key_events import KeyEvents
+from dynacache.core.metadata.namespaces import Namespaces
 
 
 @attrs.define(eq=False)

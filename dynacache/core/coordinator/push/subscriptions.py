@@ -13,9 +13,9 @@ from typing import Any, Generic, NamedTuple, TypeVar
 
 import attrs
 
-from dynacache.common.events import ConnectionId, Message
 from dynacache.common.wire.messages import DONE, HAPPENED
 from dynacache.common.wire.requests import RID_AT, field_of, fields_of
+from dynacache.core.events import ConnectionId, Message
 from dynacache.core.runtime.turn import NO_CLIENT, Turn
 from dynacache.errors import InvalidRequest, Overloaded
 

@@ -13,9 +13,7 @@ from typing import Final
 
 import attrs
 
-from dynacache.common.events import ConnectionId, Message
 from dynacache.common.versioning.layout import RECORD_FLAGS_AT
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire.messages import GROUP_LIMIT_KEYS, MISS, PAYLOAD_FLAGS, READ, VALUE
 from dynacache.common.wire.positions import READ_ANSWERS_AT, READ_CATALOGUE_AT
 from dynacache.config.coordination import CoordinationConfig
@@ -24,12 +22,14 @@ from dynacache.core.coordinator.read.flags import FLAG_LATE_ANSWERS
 from dynacache.core.coordinator.read.operation import ReadOperation
 from dynacache.core.coordinator.read.probes import PROBES_LIMIT, Probes
 from dynacache.core.coordinator.read.reply import reply_to_read
+from dynacache.core.events import ConnectionId, Message
 from dynacache.core.runtime.cluster_view import ClusterView
 from dynacache.core.runtime.in_flight import InFlight, Pending
 from dynacache.core.runtime.ports import CataloguePort
 from dynacache.core.runtime.routes import Target
 from dynacache.core.runtime.timeline import timeout_class_ms
 from dynacache.core.runtime.turn import Turn
+from dynacache.core.versioning.records import packed
 from dynacache.types import Level, MissReason, NodeId
 
 FastItem = tuple[ConnectionId, int, bytes, bytes | None, int, int, int, int]

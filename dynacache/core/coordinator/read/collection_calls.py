@@ -14,22 +14,13 @@ from typing import Any
 
 import attrs
 
-from dynacache.common.datatypes.collections import inspect
-from dynacache.common.datatypes.emptiness import is_emptied
 from dynacache.common.datatypes.listings import Listing
-from dynacache.common.datatypes.members import Call, NotYet
 from dynacache.common.datatypes.operations import OPERATIONS, Operation
-from dynacache.common.datatypes.reading import read
-from dynacache.common.datatypes.sorted_views import SORTING_TIMED_OUT
-from dynacache.common.events import ConnectionId, Message
-from dynacache.common.versioning.collections.packed_pages import is_packed, packed_limit
-from dynacache.common.versioning.collections.record import SLIDES, member_count
 from dynacache.common.versioning.layout import RECORD_FLAGS_AT, expiry_of
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire.messages import FLAG_PRECAUTION, FLAG_STATES, FLAG_UNCOUNTED, RESULT
 from dynacache.common.wire.metadata import META_KEY_STATES, META_SESSION_MARK
-from dynacache.common.wire.named_changes import key_states
 from dynacache.config.coordination import CoordinationConfig
+from dynacache.core.coordinator.local.named_changes import key_states
 from dynacache.core.coordinator.local.store import LocalStore
 from dynacache.core.coordinator.read.operation import ReadOperation, ReadResult
 from dynacache.core.coordinator.read.reader import Reader
@@ -37,11 +28,21 @@ from dynacache.core.coordinator.read.reply import note_miss
 from dynacache.core.coordinator.read.sessions import follow, level_for, mark_of
 from dynacache.core.coordinator.request.forward import keep_waiting
 from dynacache.core.coordinator.request.parse import Request
+from dynacache.core.datatypes.collections import inspect
+from dynacache.core.datatypes.emptiness import is_emptied
+from dynacache.core.datatypes.implementations import IMPLEMENTATIONS
+from dynacache.core.datatypes.members import Call, NotYet
+from dynacache.core.datatypes.reading import read
+from dynacache.core.datatypes.sorted_views import SORTING_TIMED_OUT
+from dynacache.core.events import ConnectionId, Message
 from dynacache.core.runtime.costs import LISTING_COPIES
 from dynacache.core.runtime.jobs import Deadline, Job, Jobs, Pause
 from dynacache.core.runtime.routes import Route
 from dynacache.core.runtime.turn import Turn
 from dynacache.core.storage.memory.workspace import Use
+from dynacache.core.versioning.collections.packed_pages import is_packed, packed_limit
+from dynacache.core.versioning.collections.record import SLIDES, member_count
+from dynacache.core.versioning.records import packed
 from dynacache.errors import DynacacheError, NotEnoughReplicas, Overloaded
 from dynacache.types import Level
 
@@ -123,7 +124,9 @@ class CollectionReader:
         turn = self.turn
         local = self.local
         call = Call(turn.clock.last, turn.now_ms, local.issuer.incarnation, None, self.random)
-        return inspect(record, key, operation.type_code, operation.operate, arguments, call, local.sorted_views)
+        return inspect(
+            record, key, operation.type_code, IMPLEMENTATIONS[operation.number], arguments, call, local.sorted_views
+        )
 
     def _read_done(self, request: Request, operation: ReadOperation, outcome: ReadResult) -> None:
         connection = operation.connection

@@ -11,12 +11,12 @@ from typing import Any
 
 import attrs
 
-from dynacache.common.events import ConnectionId, Message
 from dynacache.common.placement.partitions import partition_of_key
 from dynacache.common.wire.messages import GET_HITS, HIT_LIMIT_BYTES, HITS, HITS_LIMIT_KEYS
 from dynacache.common.wire.requests import RID_AT, field_of
 from dynacache.core.coordinator.read.local import LocalReader
 from dynacache.core.coordinator.request.ask_once import ask_once, is_responsive
+from dynacache.core.events import ConnectionId, Message
 from dynacache.core.runtime.in_flight import InFlight
 from dynacache.core.runtime.turn import Turn
 

@@ -5,10 +5,10 @@ counted the read, it would see only misses. Other reads are forwarded whatever t
 them has a true hit ratio, and counts them.
 """
 
-from dynacache.common.events import ConnectionId, Message
 from dynacache.common.wire.messages import MISS, VALUE
 from dynacache.common.wire.positions import MISS_REASON_AT
 from dynacache.core.coordinator.request.parse import Request
+from dynacache.core.events import ConnectionId, Message
 from dynacache.core.runtime.cluster_view import ClusterView
 from dynacache.core.runtime.turn import Turn
 

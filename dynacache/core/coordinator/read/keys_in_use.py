@@ -13,15 +13,15 @@ from typing import Final
 
 import attrs
 
-from dynacache.common.events import ConnectionId, Message
 from dynacache.common.placement.placement import Placement
 from dynacache.common.versioning.hybrid_clock import milliseconds
-from dynacache.common.versioning.records import packed
 from dynacache.core.coordinator.read.flags import FLAG_IN_USE
 from dynacache.core.coordinator.read.operation import ReadOperation, ReadResult
 from dynacache.core.coordinator.read.reader import Reader
+from dynacache.core.events import ConnectionId, Message
 from dynacache.core.runtime.cluster_view import ClusterView
 from dynacache.core.runtime.turn import NO_CLIENT, Turn
+from dynacache.core.versioning.records import packed
 from dynacache.errors import DynacacheError
 from dynacache.types import Level, NodeId
 

@@ -22,8 +22,6 @@ from typing import Any, Final, NamedTuple
 
 import attrs
 
-from dynacache.common.datatypes.reading import View, read
-from dynacache.common.events import ConnectionId
 from dynacache.common.placement.partitions import fingerprint
 from dynacache.common.versioning.hybrid_clock import milliseconds
 from dynacache.common.wire.leases import CLAIM_ALWAYS, CLAIM_FALLBACK, CLAIM_STALE, FAILED, PAUSE
@@ -34,6 +32,8 @@ from dynacache.core.coordinator.local.store import LocalStore
 from dynacache.core.coordinator.read.operation import ReadCallback, ReadOperation, ReadResult
 from dynacache.core.coordinator.read.reply import reply_to_read
 from dynacache.core.coordinator.request.parse import Request
+from dynacache.core.datatypes.reading import View, read
+from dynacache.core.events import ConnectionId
 from dynacache.core.runtime.turn import Turn
 
 LEASES_LIMIT: Final = 8_192

@@ -13,9 +13,6 @@ from typing import Any, Final
 import attrs
 
 from dynacache.common.datatypes.operations import OPERATIONS
-from dynacache.common.datatypes.reading import View, read
-from dynacache.common.events import ConnectionId, Message
-from dynacache.common.metadata.namespaces import Namespaces
 from dynacache.common.namespaces.names import namespace_prefix, with_factor
 from dynacache.common.placement.partitions import key_hash, layout_in, partition_of_key
 from dynacache.common.versioning.attachments import ATTACHED, tags_of, value_start
@@ -30,7 +27,6 @@ from dynacache.common.versioning.layout import (
 )
 from dynacache.common.versioning.layout import VALUE as KIND_VALUE
 from dynacache.common.versioning.marks import make_mark
-from dynacache.common.versioning.records.packed import SLIDING, is_collected
 from dynacache.common.wire.messages import (
     CALL,
     FLAG_MAY_MISS,
@@ -58,6 +54,9 @@ from dynacache.core.coordinator.read.reply import metadata_of, tombstone_reason
 from dynacache.core.coordinator.read.sessions import mark_of
 from dynacache.core.coordinator.request.parse import is_lease
 from dynacache.core.coordinator.request.routing import Router
+from dynacache.core.datatypes.reading import View, read
+from dynacache.core.events import ConnectionId, Message
+from dynacache.core.metadata.namespaces import Namespaces
 from dynacache.core.runtime.cluster_view import ClusterView
 from dynacache.core.runtime.routes import Route
 from dynacache.core.runtime.turn import Turn
@@ -65,6 +64,7 @@ from dynacache.core.storage.engine import Engine
 from dynacache.core.storage.primitives import read_expiry
 from dynacache.core.storage.records import leaves_nothing
 from dynacache.core.storage.tables import Values
+from dynacache.core.versioning.records.packed import SLIDING, is_collected
 from dynacache.errors import DynacacheError, InvalidRequest
 from dynacache.types import Level
 

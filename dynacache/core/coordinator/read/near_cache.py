@@ -3,10 +3,10 @@
 It names the witnesses: a majority of the owners, which have answered the read and will report changes to its key.
 """
 
-from dynacache.common.datatypes.reading import View
 from dynacache.common.versioning.attachments import sliding_ms_of
 from dynacache.common.versioning.kernel import SLIDING
 from dynacache.core.coordinator.read.operation import ReadOperation, ReadResult
+from dynacache.core.datatypes.reading import View
 
 _RENEWAL_SHARE = 8
 """A sliding TTL is renewed only by reads that reach a node, so an entry lasts for this part of it."""

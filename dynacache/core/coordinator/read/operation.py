@@ -17,13 +17,7 @@ from typing import Any, Final, Protocol
 
 import attrs
 
-from dynacache.common.datatypes.reading import read
-from dynacache.common.events import ConnectionId
 from dynacache.common.versioning.layout import KIND_AT, expiry_of
-from dynacache.common.versioning.records import packed
-from dynacache.common.versioning.records.context import Context, reaches
-from dynacache.common.versioning.records.page_diff import from_answer, is_large, sketch
-from dynacache.common.versioning.records.ttl_extension import confirmed, marked
 from dynacache.common.wire import lost_owners
 from dynacache.common.wire.messages import FLAG_MAY_MISS, FLAG_NO_PAYLOAD, FLAG_RECORD
 from dynacache.core.coordinator.local.store import LocalStore
@@ -39,10 +33,16 @@ from dynacache.core.coordinator.read.flags import (
     FLAG_WARMING_COUNTS,
 )
 from dynacache.core.coordinator.read.repair import ReadRepair
+from dynacache.core.datatypes.reading import read
+from dynacache.core.events import ConnectionId
 from dynacache.core.runtime.cluster_view import ClusterView
 from dynacache.core.runtime.in_flight import InFlight
 from dynacache.core.runtime.routes import Route, Target
 from dynacache.core.runtime.turn import NO_CLIENT, Turn
+from dynacache.core.versioning.records import packed
+from dynacache.core.versioning.records.context import Context, reaches
+from dynacache.core.versioning.records.page_diff import from_answer, is_large, sketch
+from dynacache.core.versioning.records.ttl_extension import confirmed, marked
 from dynacache.errors import DynacacheError, NotEnoughReplicas, Overloaded
 from dynacache.types import Level, MissReason, NodeId
 

@@ -13,8 +13,8 @@ from typing import Final
 
 import attrs
 
-from dynacache.common.datatypes.reading import read
 from dynacache.core.coordinator.read.operation import ReadCallback, ReadOperation, ReadResult
+from dynacache.core.datatypes.reading import read
 from dynacache.core.runtime.counters import Counters
 from dynacache.core.runtime.turn import Turn
 

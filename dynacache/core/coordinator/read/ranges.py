@@ -3,10 +3,10 @@
 Misses and errors are those of a whole read. A compressed value is sent whole, for the client to decompress.
 """
 
-from dynacache.common.datatypes.text import Payload, cut, length_of
-from dynacache.common.events import Message
 from dynacache.common.wire.messages import FLAG_LENGTH, FLAG_RAW_PART, NUMBER, PAYLOAD_COMPRESSED, PAYLOAD_RAW, VALUE
 from dynacache.core.coordinator.request.parse import Request
+from dynacache.core.datatypes.text import Payload, cut, length_of
+from dynacache.core.events import Message
 
 
 def part_reply(request: Request, payload_flags: int, payload: Payload) -> Message:

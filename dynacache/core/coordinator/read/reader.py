@@ -15,12 +15,8 @@ from typing import NamedTuple
 
 import attrs
 
-from dynacache.common.events import ConnectionId
 from dynacache.common.versioning.attachments import ATTACHED, value_start
 from dynacache.common.versioning.layout import ENTRY_BYTES, ENTRY_COUNT_AT, KIND_AT, RECORD_FLAGS_AT
-from dynacache.common.versioning.records.context import Context
-from dynacache.common.versioning.records.packed import HEADER_BYTES, SLIDING, version_prefix
-from dynacache.common.versioning.records.packed import VALUE as KIND_VALUE
 from dynacache.common.wire.messages import (
     FLAG_MAY_MISS,
     FLAG_NEAR,
@@ -40,6 +36,7 @@ from dynacache.core.coordinator.read.probes import PROBES_LIMIT, Probes
 from dynacache.core.coordinator.read.reply import reply_to_read
 from dynacache.core.coordinator.read.warming import WarmingBatch
 from dynacache.core.coordinator.request.key_order import KeyOrder, SharedRead
+from dynacache.core.events import ConnectionId
 from dynacache.core.runtime.cluster_view import ClusterView
 from dynacache.core.runtime.in_flight import InFlight
 from dynacache.core.runtime.routes import Route, Target
@@ -47,6 +44,9 @@ from dynacache.core.runtime.tally import required_answers
 from dynacache.core.runtime.turn import Turn
 from dynacache.core.storage.primitives import read_expiry
 from dynacache.core.storage.records import leaves_nothing
+from dynacache.core.versioning.records.context import Context
+from dynacache.core.versioning.records.packed import HEADER_BYTES, SLIDING, version_prefix
+from dynacache.core.versioning.records.packed import VALUE as KIND_VALUE
 from dynacache.errors import Overloaded
 from dynacache.types import Level, MissReason
 

@@ -9,19 +9,19 @@ from typing import Any
 
 import attrs
 
-from dynacache.common.events import ConnectionId, Message
-from dynacache.common.versioning.records import packed
-from dynacache.common.versioning.records.page_diff import gain, is_large
 from dynacache.common.wire.peers import UNSYNCED, Write, exceptions_of
 from dynacache.common.wire.rows import build
 from dynacache.core.coordinator.local.store import LocalStore
 from dynacache.core.coordinator.read.answers import Answers
+from dynacache.core.events import ConnectionId, Message
 from dynacache.core.runtime.cluster_view import ClusterView
 from dynacache.core.runtime.in_flight import InFlight, Pending
 from dynacache.core.runtime.routes import Route, Target
 from dynacache.core.runtime.tally import Tally
 from dynacache.core.runtime.turn import Turn
 from dynacache.core.storage.changes import Repair
+from dynacache.core.versioning.records import packed
+from dynacache.core.versioning.records.page_diff import gain, is_large
 from dynacache.errors import DynacacheError
 from dynacache.types import Level, NodeId
 

@@ -8,11 +8,7 @@ from typing import Any
 
 import attrs
 
-from dynacache.common.events import ConnectionId, Message
-from dynacache.common.metadata.catalogue import Catalogue
 from dynacache.common.placement.partitions import key_hash
-from dynacache.common.versioning.records import packed
-from dynacache.common.versioning.records.page_diff import answer, is_large, is_sketch
 from dynacache.common.wire.messages import ANSWERS_LIMIT_BYTES, READ_REPLY
 from dynacache.common.wire.peers import (
     ASK_WITH_A_SKETCH,
@@ -24,9 +20,13 @@ from dynacache.config.coordination import CoordinationConfig
 from dynacache.core.coordinator.local.store import LocalStore
 from dynacache.core.coordinator.local.watermarks import absence
 from dynacache.core.coordinator.read.times import time_answer
+from dynacache.core.events import ConnectionId, Message
+from dynacache.core.metadata.catalogue import Catalogue
 from dynacache.core.runtime.cluster_view import ClusterView
 from dynacache.core.runtime.jobs import Job, Jobs, Pause
 from dynacache.core.runtime.turn import Turn
+from dynacache.core.versioning.records import packed
+from dynacache.core.versioning.records.page_diff import answer, is_large, is_sketch
 
 
 @attrs.define(eq=False)

@@ -7,16 +7,10 @@ A receipt says which nodes were asked, which answered, and where the result is w
 from typing import Any
 
 from dynacache.common.datatypes.operations import TYPE_NAMES
-from dynacache.common.datatypes.reading import View, read
-from dynacache.common.datatypes.sorted_views import SortedViews
-from dynacache.common.events import Message
 from dynacache.common.placement.partitions import fingerprint
 from dynacache.common.versioning.attachments import sliding_ms_of
-from dynacache.common.versioning.collections.record import is_partial, member_count
 from dynacache.common.versioning.hybrid_clock import milliseconds
 from dynacache.common.versioning.kernel import EXPIRED, SLIDING
-from dynacache.common.versioning.records.context import make_context
-from dynacache.common.versioning.records.packed import wire
 from dynacache.common.wire.messages import (
     FLAG_METADATA,
     FLAG_NEAR,
@@ -49,15 +43,21 @@ from dynacache.common.wire.metadata import (
     META_UPDATED_MS,
     META_VIEW_BYTES,
 )
-from dynacache.common.wire.named_changes import key_states
 from dynacache.core.coordinator.local.fills import fill_token
+from dynacache.core.coordinator.local.named_changes import key_states
 from dynacache.core.coordinator.read.flags import FLAG_MARK, FLAG_NO_TIME
 from dynacache.core.coordinator.read.near_cache import near_cache_grant
 from dynacache.core.coordinator.read.operation import ReadOperation, ReadResult
 from dynacache.core.coordinator.read.ranges import part_reply
 from dynacache.core.coordinator.read.sessions import mark_of
 from dynacache.core.coordinator.request.parse import Request
+from dynacache.core.datatypes.reading import View, read
+from dynacache.core.datatypes.sorted_views import SortedViews
+from dynacache.core.events import Message
 from dynacache.core.storage.engine import Engine
+from dynacache.core.versioning.collections.record import is_partial, member_count
+from dynacache.core.versioning.records.context import make_context
+from dynacache.core.versioning.records.packed import wire
 from dynacache.errors import NotEnoughReplicas, WrongType
 from dynacache.types import MissReason, NodeId
 

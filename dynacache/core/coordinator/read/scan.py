@@ -22,8 +22,6 @@ from typing import Any, Final, NamedTuple
 
 import attrs
 
-from dynacache.common.events import ConnectionId, Effects, Message
-from dynacache.common.metadata.namespaces import Namespaces
 from dynacache.common.namespaces.names import (
     COLOCATED_LAYOUTS,
     DEFAULT,
@@ -36,7 +34,6 @@ from dynacache.common.namespaces.names import (
 )
 from dynacache.common.namespaces.names import prefix as head_of
 from dynacache.common.placement.partitions import partitions_of
-from dynacache.common.versioning.records.packed import wire
 from dynacache.common.wire.cursors import PAGE_LIMIT_COUNT, pack_cursor, unpack_cursor
 from dynacache.common.wire.fields import checked_bytes
 from dynacache.common.wire.messages import FLAG_COUNT, FLAG_EXPORT, FLAG_ONE_PARTITION, KEY_LIMIT_BYTES, SCAN, SCANNED
@@ -48,11 +45,14 @@ from dynacache.config.coordination import CoordinationConfig
 from dynacache.core.coordinator.read.scan_gathering import Window, join_counts, join_pages, plan_window
 from dynacache.core.coordinator.request.ask_once import ask_once
 from dynacache.core.coordinator.request.forward import Forwarder
+from dynacache.core.events import ConnectionId, Effects, Message
+from dynacache.core.metadata.namespaces import Namespaces
 from dynacache.core.runtime.cluster_view import ClusterView
 from dynacache.core.runtime.jobs import Event, Job, Jobs, Pause
 from dynacache.core.runtime.turn import Turn
 from dynacache.core.storage.engine import Engine
 from dynacache.core.storage.namespace_keys import NamespaceKeys, live_record
+from dynacache.core.versioning.records.packed import wire
 from dynacache.errors import InvalidRequest, NotEnoughReplicas
 
 PAGE_COUNT: Final = 1_000

@@ -11,10 +11,10 @@ from typing import Final
 
 import attrs
 
-from dynacache.common.events import ConnectionId
 from dynacache.common.wire.cursors import pack_cursor, unpack_cursor
 from dynacache.common.wire.partition_pages import PARTITIONS_LIMIT, PartitionPage
 from dynacache.core.coordinator.request.ask_once import is_responsive
+from dynacache.core.events import ConnectionId
 from dynacache.core.runtime.cluster_view import ClusterView
 from dynacache.core.storage.namespace_keys import NamespaceKeys
 

@@ -10,9 +10,9 @@ expire stays expired on a node whose clock is behind.
 
 from dynacache.common.versioning.hybrid_clock import milliseconds
 from dynacache.common.versioning.marks import make_mark, parse_mark
-from dynacache.common.versioning.records import packed
 from dynacache.core.coordinator.local.store import LocalStore
 from dynacache.core.runtime.turn import Turn
+from dynacache.core.versioning.records import packed
 from dynacache.errors import SessionAhead
 from dynacache.types import Level
 

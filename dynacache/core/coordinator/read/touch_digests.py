@@ -18,11 +18,11 @@ from typing import Final
 
 import attrs
 
-from dynacache.common.events import ConnectionId, Message
 from dynacache.common.placement.placement import Placement
 from dynacache.common.wire.messages import TOUCHED
 from dynacache.common.wire.peers import Touched
 from dynacache.common.wire.rows import build, unpack
+from dynacache.core.events import ConnectionId, Message
 from dynacache.core.runtime.cluster_view import ClusterView
 from dynacache.core.runtime.turn import Turn
 from dynacache.core.storage.engine import Engine

@@ -12,13 +12,13 @@ from typing import Any
 
 import attrs
 
-from dynacache.common.datatypes.reading import read
 from dynacache.common.versioning.layout import KIND_AT
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire.messages import MISS, PAYLOAD_FLAGS, VALUE
 from dynacache.core.coordinator.read.batch import FastItem, Item, ReadBatch
 from dynacache.core.coordinator.read.operation import ReadOperation
+from dynacache.core.datatypes.reading import read
 from dynacache.core.storage.changes import Repair
+from dynacache.core.versioning.records import packed
 from dynacache.errors import DynacacheError
 
 

@@ -9,9 +9,9 @@ from typing import Any
 
 import attrs
 
-from dynacache.common.events import ConnectionId, Message
 from dynacache.common.wire.messages import ERROR, FORWARD
 from dynacache.common.wire.requests import RID_AT
+from dynacache.core.events import ConnectionId, Message
 from dynacache.core.runtime.cluster_view import ClusterView
 from dynacache.core.runtime.in_flight import InFlight, Pending
 from dynacache.core.runtime.peer_health import ROUND_S

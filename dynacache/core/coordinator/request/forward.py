@@ -23,7 +23,6 @@ from typing import Any, Final
 import attrs
 
 from dynacache.common.datatypes.listings import Listing
-from dynacache.common.events import ConnectionId, Message
 from dynacache.common.placement.partitions import partition_of_key
 from dynacache.common.wire.cursors import unpack_cursor
 from dynacache.common.wire.deadlines import AGE_SLACK_MS, with_margin_ms
@@ -64,6 +63,7 @@ from dynacache.core.coordinator.request.lateness import (
 from dynacache.core.coordinator.request.origin import Origin
 from dynacache.core.coordinator.request.parse import timeout_of_write_ms
 from dynacache.core.coordinator.request.sequences import RETURNED, Sequences
+from dynacache.core.events import ConnectionId, Message
 from dynacache.core.runtime.cluster_view import ClusterView
 from dynacache.core.runtime.in_flight import InFlight, Pending, Promotion
 from dynacache.core.runtime.links import Link

@@ -26,13 +26,13 @@ from typing import Any, Final
 import attrs
 
 from dynacache.common.datatypes.listings import Listing
-from dynacache.common.events import ConnectionId, Message
 from dynacache.common.wire import lost_owners
 from dynacache.common.wire.messages import BATCH, ERROR, TRANSACT, WRITE_MANY
 from dynacache.common.wire.positions import ERROR_CODE_AT
 from dynacache.common.wire.requests import IN_BATCH, RID_AT, field_of, keys_of, only_reads
 from dynacache.core.coordinator.local.key_locks import KeyLocks
 from dynacache.core.coordinator.request.origin import Origin, Sender
+from dynacache.core.events import ConnectionId, Message
 from dynacache.errors import Overloaded, TimedOut
 
 READING, WRITING, FORWARDED, PROPOSED, READING_NEARBY = range(5)

@@ -19,7 +19,6 @@ from typing import Any, Final
 
 import attrs
 
-from dynacache.common.events import ConnectionId, Message
 from dynacache.common.versioning.hybrid_clock import COUNTER_BITS
 from dynacache.common.wire.deadlines import AGE_SLACK_MS, with_margin_ms
 from dynacache.common.wire.messages import DELETE, SET, STAMP, TIME, TRANSACT
@@ -37,6 +36,7 @@ from dynacache.config.coordination import CoordinationConfig
 from dynacache.core.coordinator.request.key_order import KeyOrder, Queued
 from dynacache.core.coordinator.request.origin import Origin, Sender
 from dynacache.core.coordinator.request.parse import WRITE_TIMEOUT_AT, request_id_of, timeout_of_write_ms
+from dynacache.core.events import ConnectionId, Message
 from dynacache.core.runtime.turn import Turn
 from dynacache.errors import NotReady, Overloaded
 from dynacache.types import Level

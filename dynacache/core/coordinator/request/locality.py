@@ -3,10 +3,10 @@
 The answer only saves work. A request for which it is wrong still gets the right reply, from the general path.
 """
 
-from dynacache.common.events import NATIVE_ROUTING, Message, RoutingPolicy
-from dynacache.common.metadata.namespaces import Namespaces
 from dynacache.common.placement.partitions import key_hash, partition_of_key
 from dynacache.common.wire.requests import KEY_AT
+from dynacache.core.events import NATIVE_ROUTING, Message, RoutingPolicy
+from dynacache.core.metadata.namespaces import Namespaces
 from dynacache.core.runtime.cluster_view import ClusterView
 from dynacache.errors import DynacacheError
 

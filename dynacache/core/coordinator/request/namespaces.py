@@ -11,20 +11,20 @@ from typing import Final
 
 import attrs
 
-from dynacache.common.events import Message
-from dynacache.common.metadata.namespaces import Namespaces
 from dynacache.common.namespaces.names import with_factor
 from dynacache.common.namespaces.settings import DEFAULTS, NamespaceSettings
 from dynacache.common.placement.partitions import factor_in, layout_in, partition_of_key
-from dynacache.common.versioning.records.packed import SLIDING
 from dynacache.common.wire.dates import DATE_BASE_MS
 from dynacache.common.wire.limits import too_large
 from dynacache.common.wire.messages import CALL, SET
 from dynacache.common.wire.requests import KEY_AT, only_reads, positions
 from dynacache.config.coordination import CoordinationConfig
 from dynacache.core.coordinator.request.parse import NOTHING_SLIDES, Request, parse
+from dynacache.core.events import Message
+from dynacache.core.metadata.namespaces import Namespaces
 from dynacache.core.runtime.cluster_view import ClusterView
 from dynacache.core.runtime.turn import Turn
+from dynacache.core.versioning.records.packed import SLIDING
 from dynacache.errors import InvalidRequest, NotReady
 
 NO_FORWARDING: Final = 1 << 16

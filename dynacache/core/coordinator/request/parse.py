@@ -9,9 +9,7 @@ from typing import Any, Final
 
 import attrs
 
-from dynacache.common.backup.entries import ENTRY_LIMIT_BYTES
 from dynacache.common.datatypes.operations import OPERATIONS
-from dynacache.common.events import Message
 from dynacache.common.namespaces.settings import NEVER_MS
 from dynacache.common.versioning.attachments import pack_tags
 from dynacache.common.versioning.marks import parse_mark
@@ -39,6 +37,8 @@ from dynacache.common.wire.messages import (
     USER_KEY_LIMIT_BYTES,
 )
 from dynacache.common.wire.requests import KEYED, REQUESTS, RID_AT, TIMEOUT_AT, depends_on_current_value
+from dynacache.core.backup.entries import ENTRY_LIMIT_BYTES
+from dynacache.core.events import Message
 from dynacache.errors import InvalidRequest, LevelNotAvailable
 from dynacache.types import Level, WriteCondition
 

@@ -7,10 +7,10 @@ forwarder's regular check promotes it.
 
 from typing import Any
 
-from dynacache.common.events import ConnectionId
 from dynacache.common.wire.messages import GET
 from dynacache.common.wire.requests import field_of
 from dynacache.core.coordinator.request.forward import Forwarded, Forwarder
+from dynacache.core.events import ConnectionId
 from dynacache.core.runtime.in_flight import Pending, Promotion
 
 

@@ -9,9 +9,9 @@ from typing import Any, Final, Protocol
 
 import attrs
 
-from dynacache.common.events import ConnectionId, Message
 from dynacache.common.placement.partitions import partition_of_key
 from dynacache.common.wire.requests import keys_of, only_reads
+from dynacache.core.events import ConnectionId, Message
 
 RETURNED: Final = "the request has waited for earlier writes to its hash slot and was not run"
 """Refuses the rest of a long sequence before its deadline. The forwarder sends it to the same node again."""

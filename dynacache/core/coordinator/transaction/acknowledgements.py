@@ -5,8 +5,8 @@ from typing import Final
 
 import attrs
 
-from dynacache.common.events import Message
 from dynacache.common.wire.messages import ERROR
+from dynacache.core.events import Message
 from dynacache.core.runtime.turn import Turn
 
 ITSELF: Final = -(1 << 62)

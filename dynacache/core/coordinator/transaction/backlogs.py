@@ -13,11 +13,11 @@ from typing import Final
 import attrs
 
 from dynacache.common.datatypes.operations import HASH, LIST, OPERATIONS
-from dynacache.common.datatypes.reading import read
-from dynacache.common.metadata.namespaces import Namespaces
 from dynacache.common.namespaces.names import prefix_of
 from dynacache.common.wire.limits import NEARLY_FULL_SHARE, backlog_full
 from dynacache.core.coordinator.local.store import LocalStore
+from dynacache.core.datatypes.reading import read
+from dynacache.core.metadata.namespaces import Namespaces
 from dynacache.core.runtime.turn import Turn
 
 PUSHES: Final = frozenset(

@@ -21,8 +21,6 @@ from typing import Any, Final, NamedTuple, Protocol
 
 import attrs
 
-from dynacache.common.events import ConnectionId, Message
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire import peers
 from dynacache.common.wire.messages import DONE, ERROR
 from dynacache.common.wire.peers import CHECK_VOTE, TAKEN_UNCOUNTED, UNSYNCED, WHOLE_GROUP, WriteAck
@@ -38,11 +36,13 @@ from dynacache.core.coordinator.write.quorum import Quorum
 from dynacache.core.coordinator.write.votes import ABSENT_RECORD, Basis, Objection, digest_of
 from dynacache.core.coordinator.write.write import Answer, Write
 from dynacache.core.coordinator.write.writer import Writer
+from dynacache.core.events import ConnectionId, Message
 from dynacache.core.runtime.cluster_view import ClusterView
 from dynacache.core.runtime.in_flight import InFlight, Pending
 from dynacache.core.runtime.routes import Route
 from dynacache.core.runtime.timeline import timeout_class_ms
 from dynacache.core.runtime.turn import NO_CLIENT, Turn
+from dynacache.core.versioning.records import packed
 from dynacache.errors import DynacacheError, NotReady, OutOfMemory, Overloaded, ProtocolError, TimedOut
 from dynacache.types import Level, NodeId
 

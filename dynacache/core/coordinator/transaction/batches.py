@@ -15,16 +15,13 @@ from collections.abc import Callable, Collection
 from functools import partial
 from typing import Any, Final
 
-from dynacache.common.datatypes.members import NotYet
-from dynacache.common.events import ConnectionId, Message
 from dynacache.common.namespaces.names import is_slotted, prefix_of, qualify, user_key
 from dynacache.common.placement.partitions import partition_of_key
-from dynacache.common.versioning.records.packed import is_collected
 from dynacache.common.wire.lost_owners import MERGING
 from dynacache.common.wire.messages import BATCH_LIMIT_BYTES, BATCH_LIMIT_COUNT, BATCHED, FLAG_UNCOUNTED, GET, RESULT
 from dynacache.common.wire.metadata import META_KEY_STATES, META_SESSION_MARK
-from dynacache.common.wire.named_changes import key_states
 from dynacache.common.wire.requests import KEY_AT
+from dynacache.core.coordinator.local.named_changes import key_states
 from dynacache.core.coordinator.read.flags import FLAG_CREATE
 from dynacache.core.coordinator.read.sessions import mark_of
 from dynacache.core.coordinator.request.key_order import size_of
@@ -36,7 +33,10 @@ from dynacache.core.coordinator.transaction.key_listing import stored_page, with
 from dynacache.core.coordinator.transaction.programs import KeyPage, KeyQuery, Program, Scope
 from dynacache.core.coordinator.transaction.reads import is_read, miss_reason, reply_to
 from dynacache.core.coordinator.transaction.transaction import Interrupted
+from dynacache.core.datatypes.members import NotYet
+from dynacache.core.events import ConnectionId, Message
 from dynacache.core.runtime.turn import Turn
+from dynacache.core.versioning.records.packed import is_collected
 from dynacache.errors import (
     CrossPartition,
     InvalidRequest,

@@ -9,17 +9,17 @@ from typing import Final
 
 import attrs
 
-from dynacache.common.datatypes.pruning import prune
 from dynacache.common.versioning.actors import FLOOR, active_since
 from dynacache.common.versioning.layout import decode
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire.messages import DONE
 from dynacache.core.coordinator.local.store import LocalStore
 from dynacache.core.coordinator.read.operation import ReadOperation, ReadResult
 from dynacache.core.coordinator.read.reader import Reader
 from dynacache.core.coordinator.write.writer import Writer
+from dynacache.core.datatypes.pruning import prune
 from dynacache.core.runtime.cluster_view import ClusterView
 from dynacache.core.runtime.turn import NO_CLIENT, Turn
+from dynacache.core.versioning.records import packed
 from dynacache.errors import DynacacheError
 from dynacache.types import Level
 

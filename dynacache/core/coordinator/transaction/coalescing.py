@@ -15,9 +15,7 @@ from typing import Any, Final
 
 import attrs
 
-from dynacache.common.datatypes.members import NotYet
 from dynacache.common.datatypes.operations import OPERATIONS
-from dynacache.common.events import ConnectionId, Message
 from dynacache.common.wire.lost_owners import MERGING
 from dynacache.common.wire.messages import (
     CALL,
@@ -41,6 +39,8 @@ from dynacache.core.coordinator.transaction.transaction import Transaction
 from dynacache.core.coordinator.transaction.update import Additions, Update
 from dynacache.core.coordinator.transaction.updater import Single, Updater
 from dynacache.core.coordinator.write.write import Answer
+from dynacache.core.datatypes.members import NotYet
+from dynacache.core.events import ConnectionId, Message
 from dynacache.errors import DynacacheError
 from dynacache.types import Level
 

@@ -10,13 +10,13 @@ from typing import Any, Final
 
 import attrs
 
-from dynacache.common.datatypes.combining import combined, unchanged_count
 from dynacache.common.datatypes.operations import OPERATIONS
-from dynacache.common.events import Message
 from dynacache.common.wire.messages import CALL, INCREMENT, SET
 from dynacache.common.wire.requests import RESULT_AT, position
 from dynacache.core.coordinator.request.parse import Request
 from dynacache.core.coordinator.transaction.transaction import Transaction
+from dynacache.core.datatypes.combining import combined, unchanged_count
+from dynacache.core.events import Message
 from dynacache.errors import DynacacheError
 from dynacache.types import KeyChange
 

@@ -14,7 +14,6 @@ from typing import Any, Final
 
 import attrs
 
-from dynacache.common.events import ConnectionId, Message
 from dynacache.common.namespaces.names import is_colocated
 from dynacache.core.coordinator.request.forward import Forwarder, keep_waiting
 from dynacache.core.coordinator.request.parse import Request
@@ -24,6 +23,7 @@ from dynacache.core.coordinator.transaction.key_listing import PeerPages
 from dynacache.core.coordinator.transaction.programs import FixedInputs, KeyPage, KeyQuery, Program
 from dynacache.core.coordinator.transaction.transaction import Interrupted
 from dynacache.core.coordinator.transaction.update import Update
+from dynacache.core.events import ConnectionId, Message
 from dynacache.core.runtime.jobs import Deadline, Job, Pause
 from dynacache.errors import DynacacheError, Overloaded
 

@@ -8,7 +8,6 @@ from collections.abc import Callable
 from typing import Final
 
 from dynacache.common.datatypes.operations import OPERATIONS, Reply
-from dynacache.common.events import ConnectionId, Message
 from dynacache.common.wire.messages import (
     CALL,
     FLAG_LENGTH,
@@ -24,6 +23,7 @@ from dynacache.core.coordinator.transaction.context import TransactionContext
 from dynacache.core.coordinator.transaction.proposals import Proposal
 from dynacache.core.coordinator.transaction.transaction import Interrupted
 from dynacache.core.coordinator.write.group import SMALL_BYTES
+from dynacache.core.events import ConnectionId, Message
 from dynacache.errors import DynacacheError
 
 _USUAL_FLAGS: Final = FLAG_LENGTH | FLAG_METADATA | FLAG_NO_PAYLOAD | FLAG_PRECAUTION | FLAG_UNCOUNTED

@@ -9,9 +9,6 @@ from typing import Final
 
 import attrs
 
-from dynacache.common.datatypes.members import NotYet
-from dynacache.common.datatypes.reading import read
-from dynacache.common.events import Message
 from dynacache.common.namespaces.names import prefix, qualify
 from dynacache.common.wire.cursors import PAGE_LIMIT_COUNT, pack_cursor, unpack_cursor
 from dynacache.common.wire.messages import ERROR, FLAG_ONE_PARTITION, GET, SCAN
@@ -23,6 +20,9 @@ from dynacache.core.coordinator.request.parse import Request
 from dynacache.core.coordinator.transaction.acknowledgements import ITSELF
 from dynacache.core.coordinator.transaction.programs import KeyPage, KeyQuery
 from dynacache.core.coordinator.transaction.transaction import Transaction
+from dynacache.core.datatypes.members import NotYet
+from dynacache.core.datatypes.reading import read
+from dynacache.core.events import Message
 from dynacache.errors import DynacacheError, NotEnoughReplicas, Overloaded
 
 _SORTING_STEPS: Final = 8

@@ -28,10 +28,7 @@ import math
 
 import attrs
 
-from dynacache.common.metadata.namespaces import Namespaces
 from dynacache.common.versioning.actors import ActorIssuer
-from dynacache.common.versioning.records.packed import is_partial
-from dynacache.common.versioning.records.ttl_extension import may_lack_quorum_mark
 from dynacache.common.wire import lost_owners
 from dynacache.common.wire.deadlines import SILENCE_S
 from dynacache.common.wire.requests import CHANGING_ONLY_TTL
@@ -39,10 +36,13 @@ from dynacache.core.coordinator.read.operation import STRICT_LEVELS
 from dynacache.core.coordinator.request.parse import Request
 from dynacache.core.coordinator.transaction.read_policy import has_one_winner, overwrites
 from dynacache.core.coordinator.transaction.update import Update
+from dynacache.core.metadata.namespaces import Namespaces
 from dynacache.core.runtime.cluster_view import ClusterView
 from dynacache.core.runtime.links import LOST_AFTER_S
 from dynacache.core.runtime.routes import Route
 from dynacache.core.runtime.turn import Turn
+from dynacache.core.versioning.records.packed import is_partial
+from dynacache.core.versioning.records.ttl_extension import may_lack_quorum_mark
 from dynacache.errors import NotEnoughReplicas
 from dynacache.types import Level
 

@@ -10,19 +10,19 @@ from collections.abc import Sequence
 
 import attrs
 
-from dynacache.common.backup.records import entry_of
-from dynacache.common.events import Message
 from dynacache.common.versioning import kernel
 from dynacache.common.versioning.kernel import State
 from dynacache.common.versioning.layout import decode, encode
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire.messages import ERROR
 from dynacache.common.wire.requests import CHANGING_ONLY_TTL
+from dynacache.core.backup.records import entry_of
 from dynacache.core.coordinator.request.parse import Request
 from dynacache.core.coordinator.transaction.operations import Operations, failure_reply
 from dynacache.core.coordinator.transaction.read_policy import carries_ttl
 from dynacache.core.coordinator.write.addition_checks import newest_dot, writer_of
+from dynacache.core.events import Message
 from dynacache.core.runtime.routes import Route
+from dynacache.core.versioning.records import packed
 from dynacache.errors import RequestError
 
 

@@ -8,13 +8,7 @@ from random import Random
 
 import attrs
 
-from dynacache.common.datatypes.reading import View, read
-from dynacache.common.events import Message
-from dynacache.common.metadata.namespaces import Namespaces
 from dynacache.common.placement.partitions import fingerprint
-from dynacache.common.versioning.records import packed
-from dynacache.common.versioning.records.context import current, may_end, parse_context
-from dynacache.common.versioning.records.fill_tokens import PROBE_TIME
 from dynacache.common.wire.dates import DATE_BASE_MS, as_duration
 from dynacache.common.wire.messages import (
     CALL,
@@ -30,11 +24,11 @@ from dynacache.common.wire.messages import (
     PAYLOAD_FLAGS,
 )
 from dynacache.common.wire.metadata import META_KEY_STATES, META_PREVIOUS, META_RECEIPT, META_SESSION_MARK
-from dynacache.common.wire.named_changes import key_states
 from dynacache.common.wire.replies import Batched
 from dynacache.common.wire.requests import CHANGING_ONLY_TTL
 from dynacache.common.wire.rows import build
 from dynacache.core.coordinator.local.fills import FillLimits, is_dated_ahead, last_change, may_fill, parse_fill
+from dynacache.core.coordinator.local.named_changes import key_states
 from dynacache.core.coordinator.local.store import LocalStore
 from dynacache.core.coordinator.read.reply import metadata_of
 from dynacache.core.coordinator.read.sessions import mark_of
@@ -42,9 +36,15 @@ from dynacache.core.coordinator.request.parse import Request
 from dynacache.core.coordinator.transaction.backlogs import Backlogs
 from dynacache.core.coordinator.transaction.mutations import MUTATIONS, Mutations
 from dynacache.core.coordinator.transaction.update import OperationResult, Update
+from dynacache.core.datatypes.reading import View, read
+from dynacache.core.events import Message
+from dynacache.core.metadata.namespaces import Namespaces
 from dynacache.core.runtime.cluster_view import ClusterView
 from dynacache.core.runtime.routes import Route
 from dynacache.core.runtime.turn import Turn
+from dynacache.core.versioning.records import packed
+from dynacache.core.versioning.records.context import current, may_end, parse_context
+from dynacache.core.versioning.records.fill_tokens import PROBE_TIME
 from dynacache.errors import InvalidContext, RequestError, WrongType
 from dynacache.types import WriteCondition
 

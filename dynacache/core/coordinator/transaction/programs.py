@@ -16,12 +16,7 @@ from typing import Any, Final
 
 import attrs
 
-from dynacache.common.datatypes.members import NotYet
-from dynacache.common.events import Message
 from dynacache.common.namespaces.names import qualify
-from dynacache.common.security.grants import Grant
-from dynacache.common.security.rules import authorize
-from dynacache.common.security.tokens import Tokens
 from dynacache.common.wire.limits import Limit, TooLarge
 from dynacache.common.wire.messages import (
     BATCH_LIMIT_BYTES,
@@ -40,8 +35,13 @@ from dynacache.common.wire.patterns import PATTERN_LIMIT_BYTES, literal_prefix
 from dynacache.common.wire.requests import ACCUMULATING, IN_BATCH, RID_AT, build, field_of, fields_of
 from dynacache.core.coordinator.push.channels import Channels
 from dynacache.core.coordinator.transaction.transaction import Interrupted
+from dynacache.core.datatypes.members import NotYet
+from dynacache.core.events import Message
 from dynacache.core.runtime.jobs import run_at_once
 from dynacache.core.runtime.turn import NO_CLIENT
+from dynacache.core.security.grants import Grant
+from dynacache.core.security.rules import authorize
+from dynacache.core.security.tokens import Tokens
 from dynacache.errors import (
     CrossPartition,
     DynacacheError,

@@ -36,7 +36,6 @@ from typing import Final, Protocol
 
 import attrs
 
-from dynacache.common.versioning.records import packed
 from dynacache.core.coordinator.local.store import LocalStore
 from dynacache.core.coordinator.transaction.ballots import BASIS_BYTES, Ballot, Ballots, Content, Outcome
 from dynacache.core.coordinator.transaction.update import Update, as_one_record
@@ -45,6 +44,7 @@ from dynacache.core.coordinator.write.threats import follows_directly
 from dynacache.core.coordinator.write.votes import Basis, digest_of
 from dynacache.core.coordinator.write.write import Answer
 from dynacache.core.runtime.routes import Route
+from dynacache.core.versioning.records import packed
 from dynacache.errors import DynacacheError, Unconfirmed
 
 _BACKOFF_S: Final = 0.004

@@ -36,17 +36,17 @@ from typing import Final
 
 import attrs
 
-from dynacache.common.datatypes.emptiness import is_emptied
 from dynacache.common.datatypes.operations import OPERATIONS
-from dynacache.common.versioning.records import packed
-from dynacache.common.versioning.records.ttl_extension import may_be_revived
 from dynacache.common.wire.messages import CALL, DELETE, FLAG_PREVIOUS, SET
 from dynacache.common.wire.requests import ACCUMULATING, CHANGING_ONLY_TTL, depends_on_current_value
 from dynacache.core.coordinator.read.operation import STRICT_LEVELS
 from dynacache.core.coordinator.read.sessions import has_seen
 from dynacache.core.coordinator.request.parse import Request
+from dynacache.core.datatypes.emptiness import is_emptied
 from dynacache.core.runtime.cluster_view import ClusterView
 from dynacache.core.runtime.routes import Route
+from dynacache.core.versioning.records import packed
+from dynacache.core.versioning.records.ttl_extension import may_be_revived
 from dynacache.types import Level
 
 _UPSERTS: Final = ACCUMULATING | {SET}

@@ -1,14 +1,9 @@
 """Answers a read inside a transaction from its key's working copy."""
 
-from dynacache.common.datatypes.collections import inspect
 from dynacache.common.datatypes.listings import Listing
-from dynacache.common.datatypes.members import Call
 from dynacache.common.datatypes.operations import OPERATIONS, TYPE_NAMES
-from dynacache.common.datatypes.reading import View
-from dynacache.common.events import Message
 from dynacache.common.versioning.hybrid_clock import milliseconds
 from dynacache.common.versioning.kernel import SLIDING
-from dynacache.common.versioning.records.packed import is_partial
 from dynacache.common.wire.messages import (
     CALL,
     FLAG_METADATA,
@@ -26,6 +21,12 @@ from dynacache.core.coordinator.read.reply import metadata_of, tombstone_reason
 from dynacache.core.coordinator.request.parse import Request
 from dynacache.core.coordinator.transaction.operations import Operations
 from dynacache.core.coordinator.transaction.update import Update
+from dynacache.core.datatypes.collections import inspect
+from dynacache.core.datatypes.implementations import IMPLEMENTATIONS
+from dynacache.core.datatypes.members import Call
+from dynacache.core.datatypes.reading import View
+from dynacache.core.events import Message
+from dynacache.core.versioning.records.packed import is_partial
 from dynacache.errors import NotEnoughReplicas, WrongType
 from dynacache.types import MissReason
 
@@ -81,7 +82,13 @@ def _inspect(request: Request, record: bytes | None, operations: Operations) -> 
     operation = OPERATIONS[request.call]
     call = Call(turn.clock.last, turn.now_ms, local.issuer.incarnation, actor=None, random=operations.random)
     return inspect(
-        record, request.key, operation.type_code, operation.operate, request.arguments, call, local.sorted_views
+        record,
+        request.key,
+        operation.type_code,
+        IMPLEMENTATIONS[operation.number],
+        request.arguments,
+        call,
+        local.sorted_views,
     )
 
 

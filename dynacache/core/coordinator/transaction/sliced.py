@@ -19,10 +19,6 @@ from typing import Any, Final, NamedTuple
 import attrs
 import mmh3
 
-from dynacache.common.datatypes.members import NotYet
-from dynacache.common.events import ConnectionId, Message
-from dynacache.common.versioning.collections.deltas import joined
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire.codec import pack_in_place
 from dynacache.common.wire.messages import FRAME_LIMIT_BYTES, GET, TRANSACT
 from dynacache.core.coordinator.local.key_locks import Records
@@ -38,9 +34,13 @@ from dynacache.core.coordinator.transaction.sliced_votes import SlicedProposal
 from dynacache.core.coordinator.transaction.transaction import ROUNDS_LIMIT, Interrupted
 from dynacache.core.coordinator.transaction.update import OperationResult, Update
 from dynacache.core.coordinator.write.votes import Basis
+from dynacache.core.datatypes.members import NotYet
+from dynacache.core.events import ConnectionId, Message
 from dynacache.core.runtime.costs import TRANSACTION_KEY_BYTES
 from dynacache.core.runtime.jobs import Deadline, Job, Pause
 from dynacache.core.storage.memory.workspace import Use
+from dynacache.core.versioning.collections.deltas import joined
+from dynacache.core.versioning.records import packed
 from dynacache.errors import (
     DynacacheError,
     JustInvalidated,

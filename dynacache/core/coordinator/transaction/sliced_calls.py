@@ -9,12 +9,12 @@ from collections.abc import Callable
 
 import attrs
 
-from dynacache.common.datatypes.members import Operate
-from dynacache.common.events import ConnectionId, Message
 from dynacache.common.wire.messages import ERROR, RESULT
 from dynacache.core.coordinator.request.parse import Request
 from dynacache.core.coordinator.transaction.acknowledgements import ITSELF
 from dynacache.core.coordinator.transaction.context import TransactionContext
+from dynacache.core.datatypes.members import Operate
+from dynacache.core.events import ConnectionId, Message
 from dynacache.core.runtime.jobs import Event, Job, Pause
 from dynacache.errors import UncertainError, error_from_code
 

@@ -12,11 +12,11 @@ from collections.abc import Iterable
 import attrs
 
 from dynacache.common.versioning.hybrid_clock import milliseconds
-from dynacache.common.versioning.records import packed
 from dynacache.core.coordinator.read.operation import ReadOperation, ReadResult
 from dynacache.core.coordinator.read.reader import Reader
 from dynacache.core.coordinator.write.write import Answer
 from dynacache.core.runtime.turn import NO_CLIENT, Turn
+from dynacache.core.versioning.records import packed
 from dynacache.errors import Overloaded
 from dynacache.types import Level
 

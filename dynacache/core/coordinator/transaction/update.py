@@ -5,14 +5,14 @@ from typing import NamedTuple
 
 import attrs
 
-from dynacache.common.datatypes.members import Operate
-from dynacache.common.datatypes.reading import View
-from dynacache.common.events import ConnectionId, Message
-from dynacache.common.versioning.collections.deltas import joined
-from dynacache.common.versioning.records import packed
-from dynacache.common.versioning.records.context import Context
-from dynacache.common.versioning.records.fill_tokens import FillToken
 from dynacache.core.coordinator.request.parse import Request
+from dynacache.core.datatypes.members import Operate
+from dynacache.core.datatypes.reading import View
+from dynacache.core.events import ConnectionId, Message
+from dynacache.core.versioning.collections.deltas import joined
+from dynacache.core.versioning.records import packed
+from dynacache.core.versioning.records.context import Context
+from dynacache.core.versioning.records.fill_tokens import FillToken
 
 
 @attrs.define(eq=False)

@@ -7,7 +7,6 @@ from typing import Any
 
 import attrs
 
-from dynacache.common.events import ConnectionId
 from dynacache.common.placement.partitions import partition_of_key
 from dynacache.common.wire.messages import DELETE, FLAG_STATES, SET
 from dynacache.common.wire.requests import RESULT_AT
@@ -24,6 +23,7 @@ from dynacache.core.coordinator.transaction.sliced_calls import SlicedCall
 from dynacache.core.coordinator.transaction.transaction import Transaction
 from dynacache.core.coordinator.transaction.update import Additions, OperationResult, Update
 from dynacache.core.coordinator.write.operation_ids import FOUND_NOTHING
+from dynacache.core.events import ConnectionId
 from dynacache.errors import DynacacheError
 
 

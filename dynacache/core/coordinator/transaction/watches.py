@@ -19,19 +19,20 @@ from typing import Any, Final
 
 import attrs
 
-from dynacache.common.datatypes import sorted_sets
-from dynacache.common.datatypes.collections import inspect
-from dynacache.common.datatypes.members import Call, Members, Operate, Outcome
 from dynacache.common.datatypes.operations import OPERATIONS
-from dynacache.common.datatypes.reading import read
 from dynacache.common.versioning.kernel import SLIDING, STAMPED
 from dynacache.common.versioning.layout import decode
-from dynacache.common.versioning.records.context import make_context
 from dynacache.common.versioning.ttl_changes import last_ttl_time
 from dynacache.common.wire.messages import CALL, DELETE
 from dynacache.core.coordinator.transaction.operations import Operations
 from dynacache.core.coordinator.transaction.update import Update
+from dynacache.core.datatypes import sorted_sets
+from dynacache.core.datatypes.collections import inspect
+from dynacache.core.datatypes.implementations import IMPLEMENTATIONS
+from dynacache.core.datatypes.members import Call, Members, Operate, Outcome
+from dynacache.core.datatypes.reading import read
 from dynacache.core.runtime.turn import Turn
+from dynacache.core.versioning.records.context import make_context
 
 _LIMIT_COUNT: Final = 1_024
 _LIFETIME_S: Final = 60.0
@@ -158,7 +159,7 @@ class Watches:
         operation = OPERATIONS[request.call]
         if not operation.may_change_nothing or request.ttl_ms or request.tags:
             return False
-        is_no_op = partial(_is_no_op, operation.operate)
+        is_no_op = partial(_is_no_op, IMPLEMENTATIONS[operation.number])
         return bool(self._inspect(update, is_no_op, arguments, operations))
 
     def _inspect(self, update: Update, operate: Operate, arguments: Sequence[Any], operations: Operations) -> Any:

@@ -15,8 +15,8 @@ from dynacache.common.versioning import kernel
 from dynacache.common.versioning.actors import Dot
 from dynacache.common.versioning.kernel import State, Version
 from dynacache.common.versioning.layout import KIND_AT, decode
-from dynacache.common.versioning.records import packed
 from dynacache.common.versioning.ttl_changes import date_of_ttl, has_change_after
+from dynacache.core.versioning.records import packed
 
 REPORTS_LIMIT_BYTES: Final = 256 * 1024
 """The records in one acknowledgement. The coordinator compares all their members in one turn."""

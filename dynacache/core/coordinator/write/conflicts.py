@@ -20,20 +20,20 @@ trip, and a second attempt would lose too. The first owner therefore asks for th
 applies it between its own writes.
 """
 
-from dynacache.common.events import Message
 from dynacache.common.namespaces.settings import NEVER_MS
 from dynacache.common.placement.partitions import fingerprint
 from dynacache.common.versioning import kernel
 from dynacache.common.versioning.attachments import sliding_ms_of, tags_of, value_start
 from dynacache.common.versioning.hybrid_clock import COUNTER_BITS
 from dynacache.common.versioning.layout import KIND_AT, decode
-from dynacache.common.versioning.records import packed
-from dynacache.common.versioning.records.context import Context, make_context, parse_context
-from dynacache.common.versioning.records.horizons import is_horizon, replaces
 from dynacache.common.wire.dates import as_date
 from dynacache.common.wire.messages import DELETE, PAYLOAD_FLAGS, SET
 from dynacache.common.wire.requests import build
 from dynacache.core.coordinator.local.store import LocalStore
+from dynacache.core.events import Message
+from dynacache.core.versioning.records import packed
+from dynacache.core.versioning.records.context import Context, make_context, parse_context
+from dynacache.core.versioning.records.horizons import is_horizon, replaces
 
 
 def find_conflict(local: LocalStore, partition: int, key: bytes, record: bytes, stored: bytes | None) -> bytes | None:

@@ -15,8 +15,6 @@ from typing import Final, NamedTuple, TypeVar
 
 import attrs
 
-from dynacache.common.events import ConnectionId, Message
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire import peers
 from dynacache.common.wire.messages import ANSWERS_LIMIT_BYTES, GROUP_LIMIT_KEYS, WRITE
 from dynacache.common.wire.peers import (
@@ -37,10 +35,12 @@ from dynacache.common.wire.rows import with_field
 from dynacache.core.coordinator.write.missed import MissedWrites
 from dynacache.core.coordinator.write.quorum import Quorum
 from dynacache.core.coordinator.write.write import UNCOUNTED, Write
+from dynacache.core.events import ConnectionId, Message
 from dynacache.core.runtime.cluster_view import ClusterView
 from dynacache.core.runtime.in_flight import InFlight, Pending
 from dynacache.core.runtime.timeline import timeout_class_ms
 from dynacache.core.runtime.turn import Turn
+from dynacache.core.versioning.records import packed
 from dynacache.errors import NeedsWhole, ProtocolError
 from dynacache.types import Level, NodeId
 

@@ -1,13 +1,13 @@
 """Creates and stores the version of a plain set, for a turn or the direct write, and that of a direct delete."""
 
 from dynacache.common.versioning.layout import KIND_AT
-from dynacache.common.versioning.records import packed
-from dynacache.common.versioning.records.horizons import with_horizon
-from dynacache.common.versioning.records.packed import MANY, TAGGED
 from dynacache.core.coordinator.local.fills import PlainFill
 from dynacache.core.coordinator.local.store import LocalStore
 from dynacache.core.coordinator.push.key_events import KeyEvents
 from dynacache.core.runtime.routes import Route
+from dynacache.core.versioning.records import packed
+from dynacache.core.versioning.records.horizons import with_horizon
+from dynacache.core.versioning.records.packed import MANY, TAGGED
 from dynacache.types import KeyChange
 
 

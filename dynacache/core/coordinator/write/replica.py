@@ -17,11 +17,8 @@ from typing import Any, Final
 
 import attrs
 
-from dynacache.common.events import ConnectionId, Message
 from dynacache.common.placement.partitions import key_hash, partition_of_key
 from dynacache.common.versioning.hybrid_clock import COUNTER_BITS
-from dynacache.common.versioning.records import packed
-from dynacache.common.versioning.records.fast_merge import is_first_write
 from dynacache.common.wire.messages import KEY_LIMIT_BYTES, WRITE_ACK
 from dynacache.common.wire.peers import (
     ALREADY_DELETED,
@@ -49,10 +46,13 @@ from dynacache.core.coordinator.write.replica_batches import Exceptions, Replica
 from dynacache.core.coordinator.write.rival_deletes import is_already_deleted, is_repetition
 from dynacache.core.coordinator.write.threats import Conflicts, Threat, find_threats, report_when_decided
 from dynacache.core.coordinator.write.votes import Voter, Votes
+from dynacache.core.events import ConnectionId, Message
 from dynacache.core.runtime.cluster_view import ClusterView
 from dynacache.core.runtime.jobs import Job, Jobs
 from dynacache.core.runtime.turn import Turn
 from dynacache.core.storage.memory.workspace import Use
+from dynacache.core.versioning.records import packed
+from dynacache.core.versioning.records.fast_merge import is_first_write
 from dynacache.errors import ClockUnsafe, DiskFailed, DynacacheError, InvalidRequest, Overloaded
 from dynacache.types import NodeId
 

@@ -10,8 +10,6 @@ from typing import Any
 import attrs
 
 from dynacache.common.placement.partitions import partition_of_key
-from dynacache.common.versioning.records import packed
-from dynacache.common.versioning.records.fast_merge import successor
 from dynacache.common.wire.messages import KEY_LIMIT_BYTES
 from dynacache.common.wire.peers import WHOLE_GROUP
 from dynacache.core.coordinator.local.key_locks import Records
@@ -21,6 +19,8 @@ from dynacache.core.runtime.cluster_view import ClusterView
 from dynacache.core.runtime.costs import REPLICATED_KEY_BYTES, REPLICATED_RECORD_COPIES
 from dynacache.core.runtime.jobs import Job, Pause, run_at_once
 from dynacache.core.storage.changes import Cause
+from dynacache.core.versioning.records import packed
+from dynacache.core.versioning.records.fast_merge import successor
 from dynacache.errors import InvalidRequest, NeedsWhole
 
 Exceptions = list[list[int]] | None

@@ -16,9 +16,9 @@ from typing import Any
 from dynacache.common.versioning import kernel
 from dynacache.common.versioning.actors import Dot
 from dynacache.common.versioning.layout import KIND_AT, TOMBSTONE, decode
-from dynacache.common.versioning.records.horizons import is_horizon
 from dynacache.core.coordinator.write.operation_ids import FOUND_NOTHING, OperationIds
 from dynacache.core.storage.records import is_tombstone
+from dynacache.core.versioning.records.horizons import is_horizon
 
 
 def is_already_deleted(stored: bytes | None, record: bytes) -> bool:

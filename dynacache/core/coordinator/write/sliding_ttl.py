@@ -15,14 +15,10 @@ from typing import Final, NamedTuple
 
 import attrs
 
-from dynacache.common.datatypes.reading import read
-from dynacache.common.metadata.namespaces import Namespaces
 from dynacache.common.placement.partitions import partition_of_key
 from dynacache.common.versioning.attachments import SLIDING_BYTES, sliding_ms_of
 from dynacache.common.versioning.kernel import COLLECTION
 from dynacache.common.versioning.layout import ENTRY_BYTES, HEADER_BYTES, KIND_AT, decode
-from dynacache.common.versioning.records import packed
-from dynacache.common.versioning.records.ttl_extension import lacks_mark
 from dynacache.common.versioning.ttl_changes import ttl_source
 from dynacache.common.wire.messages import DONE
 from dynacache.core.coordinator.local.store import LocalStore
@@ -30,9 +26,13 @@ from dynacache.core.coordinator.read.flags import FLAG_EXTEND, FLAG_IN_USE, FLAG
 from dynacache.core.coordinator.read.operation import STRICT_LEVELS, ReadOperation, ReadResult
 from dynacache.core.coordinator.read.reader import Reader
 from dynacache.core.coordinator.write.writer import Writer
+from dynacache.core.datatypes.reading import read
+from dynacache.core.metadata.namespaces import Namespaces
 from dynacache.core.runtime.cluster_view import ClusterView
 from dynacache.core.runtime.routes import Route
 from dynacache.core.runtime.turn import NO_CLIENT, Turn
+from dynacache.core.versioning.records import packed
+from dynacache.core.versioning.records.ttl_extension import lacks_mark
 from dynacache.errors import DynacacheError
 from dynacache.types import Level
 

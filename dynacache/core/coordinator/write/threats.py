@@ -11,12 +11,12 @@ from typing import Any, NamedTuple, Protocol
 
 from dynacache.common.versioning import kernel
 from dynacache.common.versioning.layout import KIND_AT, decode
-from dynacache.common.versioning.records import packed
-from dynacache.common.versioning.records.horizons import is_horizon
 from dynacache.common.wire.peers import SEND_THE_REQUEST
 from dynacache.core.coordinator.local.store import LocalStore
 from dynacache.core.coordinator.write.conflicts import find_conflict
 from dynacache.core.coordinator.write.replica_batches import is_entry
+from dynacache.core.versioning.records import packed
+from dynacache.core.versioning.records.horizons import is_horizon
 
 Conflicts = list[tuple[int, bytes]]
 """What an acknowledgement reports, by the position of each write."""

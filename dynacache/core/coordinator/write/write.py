@@ -13,10 +13,10 @@ from typing import Final
 
 import attrs
 
-from dynacache.common.events import ConnectionId, Message
 from dynacache.common.wire.peers import BELOW_WATERMARK, TAKEN_UNCOUNTED, TAKEN_UNSYNCED
 from dynacache.common.wire.requests import RESULT_AT, RID_AT
 from dynacache.core.coordinator.write.quorum import Quorum, Requirements
+from dynacache.core.events import ConnectionId, Message
 from dynacache.core.runtime.turn import Turn
 from dynacache.errors import (
     DiskFailed,

@@ -10,10 +10,7 @@ from typing import Final
 
 import attrs
 
-from dynacache.common.datatypes.reading import read
-from dynacache.common.events import ConnectionId, Message
 from dynacache.common.versioning.layout import KIND_AT
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire import lost_owners
 from dynacache.common.wire.messages import DONE, FLAG_METADATA, FLAG_RECEIPT
 from dynacache.common.wire.metadata import META_RECEIPT, META_SESSION_MARK
@@ -39,11 +36,14 @@ from dynacache.core.coordinator.write.missed import MissedWrites
 from dynacache.core.coordinator.write.operation_ids import OperationIds
 from dynacache.core.coordinator.write.quorum import Quorum
 from dynacache.core.coordinator.write.write import Answer, UnsyncedWrite, Write
+from dynacache.core.datatypes.reading import read
+from dynacache.core.events import ConnectionId, Message
 from dynacache.core.runtime.cluster_view import ClusterView
 from dynacache.core.runtime.in_flight import InFlight, Promotion
 from dynacache.core.runtime.routes import Route
 from dynacache.core.runtime.turn import NO_CLIENT, Turn
 from dynacache.core.storage.records import is_tombstone
+from dynacache.core.versioning.records import packed
 from dynacache.errors import DiskFailed, DynacacheError, NotEnoughReplicas, Unconfirmed
 from dynacache.types import Level
 

@@ -5,10 +5,10 @@ from typing import Any, Final
 import attrs
 import msgpack
 
-from dynacache.common.metadata.catalogue import Catalogue
 from dynacache.common.versioning.encoding import pack
 from dynacache.common.versioning.hybrid_clock import milliseconds
 from dynacache.core.cluster.bootstrap.outcome import Founded, Joined
+from dynacache.core.metadata.catalogue import Catalogue
 from dynacache.core.node.admin.namespaces import PendingChange
 from dynacache.core.node.peers.members import Members
 from dynacache.core.runtime.turn import Turn

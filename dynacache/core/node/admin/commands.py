@@ -14,15 +14,14 @@ from typing import Any, Final
 import attrs
 from pyroaring import BitMap
 
-from dynacache.common.events import ConnectionId, Message
 from dynacache.common.parsing import format_address
-from dynacache.common.placement.ring_rules import IN_RING
 from dynacache.common.wire.marker_names import FLUSH
 from dynacache.common.wire.replies import Reported
 from dynacache.common.wire.requests import fields_of
 from dynacache.common.wire.rows import build
 from dynacache.config.coordination import CoordinationConfig
 from dynacache.core.cluster.rebalance.change import RingChange
+from dynacache.core.events import ConnectionId, Message
 from dynacache.core.node.admin.namespaces import NamespaceAdmin, PendingChange
 from dynacache.core.node.admin.reports import Reports
 from dynacache.core.node.catalogue.acknowledgements import Finished
@@ -30,6 +29,7 @@ from dynacache.core.node.catalogue.invalidate import Invalidation, Invalidator
 from dynacache.core.node.catalogue.sync import CatalogueSync
 from dynacache.core.node.health.shutdown import Shutdown
 from dynacache.core.node.peers.members import Members
+from dynacache.core.placement.ring_rules import IN_RING
 from dynacache.core.repair.anti_entropy.core import AntiEntropy
 from dynacache.core.repair.transfer.core import Transfer
 from dynacache.core.runtime.turn import Turn

@@ -9,14 +9,12 @@ from typing import Any
 import attrs
 
 from dynacache.common.datatypes.operations import TYPE_NAMES
-from dynacache.common.datatypes.reading import read
 from dynacache.common.placement.partitions import partition_of_key
 from dynacache.common.versioning import kernel
 from dynacache.common.versioning.actors import FLOOR, Actor, process_of
-from dynacache.common.versioning.collections.record import member_count
 from dynacache.common.versioning.hybrid_clock import milliseconds
 from dynacache.common.versioning.layout import decode
-from dynacache.common.versioning.records.horizons import is_horizon
+from dynacache.core.datatypes.reading import read
 from dynacache.core.node.health.clock_watch import ClockWatch
 from dynacache.core.node.peers.members import Members
 from dynacache.core.observability.removals import Removals, describe_marker
@@ -26,6 +24,8 @@ from dynacache.core.runtime.cluster_view import ClusterView
 from dynacache.core.runtime.turn import Turn
 from dynacache.core.storage.engine import Engine
 from dynacache.core.storage.records import deleted_ms, is_tombstone
+from dynacache.core.versioning.collections.record import member_count
+from dynacache.core.versioning.records.horizons import is_horizon
 from dynacache.types import MissReason, NodeId
 
 _KINDS = {kernel.REGISTER: "value", kernel.TOMBSTONE: "tombstone", kernel.COUNTER: "counter"}

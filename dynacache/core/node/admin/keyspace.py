@@ -8,9 +8,9 @@ from collections.abc import Iterator, Sequence
 from itertools import islice
 from typing import Final, NamedTuple
 
-from dynacache.common.datatypes.reading import View, read
 from dynacache.common.namespaces.names import namespace_of
 from dynacache.common.placement.partitions import partitions_of
+from dynacache.core.datatypes.reading import View, read
 from dynacache.core.node.admin.namespaces import NamespaceAdmin
 
 _EXAMINED_COUNT: Final = 1_024

@@ -10,15 +10,15 @@ from typing import Any, Final, NamedTuple
 
 import attrs
 
-from dynacache.common.datatypes.sorted_views import SortedViews
-from dynacache.common.metadata.catalogue import Catalogue, Entry
-from dynacache.common.metadata.namespaces import SETTINGS_KIND, Namespaces
 from dynacache.common.namespaces import notifications
 from dynacache.common.namespaces.names import DEFAULT, NAME_AT, ZERO, bare, check_name, prefix
 from dynacache.common.namespaces.settings import NamespaceSettings
 from dynacache.common.placement.partitions import SLOT_COUNT, largest_factor, layout_in
 from dynacache.common.placement.table import FACTORS_LIMIT
 from dynacache.common.versioning.hybrid_clock import milliseconds
+from dynacache.core.datatypes.sorted_views import SortedViews
+from dynacache.core.metadata.catalogue import Catalogue, Entry
+from dynacache.core.metadata.namespaces import SETTINGS_KIND, Namespaces
 from dynacache.core.node.admin.refusals import Refusals
 from dynacache.core.node.catalogue.acknowledgements import Finished
 from dynacache.core.node.peers.members import Members

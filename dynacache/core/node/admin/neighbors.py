@@ -3,12 +3,12 @@
 import attrs
 
 from dynacache.common.placement.identity import has_machine, shortened
-from dynacache.common.placement.ring_rules import IN_RING
 from dynacache.common.placement.table import MemberEntry, MemberState
 from dynacache.config import NetworkConfig
 from dynacache.core.cluster.swim.state import Liveness
 from dynacache.core.node.health.handover import Handover
 from dynacache.core.node.peers.members import Members
+from dynacache.core.placement.ring_rules import IN_RING
 from dynacache.types import NodeId
 
 

@@ -10,16 +10,16 @@ from typing import Any, Final, NamedTuple
 
 import attrs
 
-from dynacache.common.metadata.namespaces import Namespaces
 from dynacache.common.namespaces.names import DEFAULT, qualify
 from dynacache.common.placement.partitions import partition_of_key
-from dynacache.common.security.grants import Grant
 from dynacache.common.wire.limits import NEARLY_FULL_SHARE, STRONG_VALUE_LIMIT_BYTES, Limit
 from dynacache.common.wire.messages import USER_KEY_LIMIT_BYTES
+from dynacache.core.metadata.namespaces import Namespaces
 from dynacache.core.observability.conditions import database_of
 from dynacache.core.observability.limits import remedy_for
 from dynacache.core.runtime.cluster_view import ClusterView
 from dynacache.core.runtime.turn import Turn
+from dynacache.core.security.grants import Grant
 from dynacache.core.storage.engine import Engine
 
 REMEMBERED_S: Final = 3600.0

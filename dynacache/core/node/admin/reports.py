@@ -10,7 +10,6 @@ from typing import Any, Final, NamedTuple
 import attrs
 from pyroaring import AbstractBitMap
 
-from dynacache.common.events import ConnectionId, Message
 from dynacache.common.extensions.loading import build_name
 from dynacache.common.features import NEWEST_VERSION
 from dynacache.common.namespaces.names import check_name, split
@@ -18,13 +17,13 @@ from dynacache.common.parsing import format_address
 from dynacache.common.placement.identity import split_location
 from dynacache.common.placement.partitions import factor_in, partition_of_key
 from dynacache.common.placement.table import MemberEntry
-from dynacache.common.security.grants import Grant
 from dynacache.common.wire.messages import KEY_LIMIT_BYTES
 from dynacache.common.wire.replies import Reported
 from dynacache.common.wire.rows import build
 from dynacache.core.cluster.rebalance.change import RingChange
 from dynacache.core.cluster.swim.state import Liveness
 from dynacache.core.coordinator.write.operation_ids import OperationIds
+from dynacache.core.events import ConnectionId, Message
 from dynacache.core.node.admin.backups import Backups
 from dynacache.core.node.admin.conditions import observed_conditions
 from dynacache.core.node.admin.explanation import Explainer
@@ -46,6 +45,7 @@ from dynacache.core.repair.transfer.core import Transfer
 from dynacache.core.runtime.cluster_view import ClusterView
 from dynacache.core.runtime.in_flight import InFlight
 from dynacache.core.runtime.turn import Turn
+from dynacache.core.security.grants import Grant
 from dynacache.core.storage.engine import Engine
 from dynacache.errors import InvalidRequest, NotReady
 from dynacache.types import NodeId

@@ -4,10 +4,10 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from dynacache.common.datatypes.codes import TYPE_NAMES
-from dynacache.common.datatypes.reading import read
 from dynacache.common.placement.partitions import partition_of_key
 from dynacache.common.versioning.layout import KIND_AT, VALUE
 from dynacache.common.wire.messages import KEY_LIMIT_BYTES
+from dynacache.core.datatypes.reading import read
 from dynacache.core.storage.engine import Engine
 from dynacache.core.storage.memory.accounting import stored_bytes
 from dynacache.errors import InvalidRequest

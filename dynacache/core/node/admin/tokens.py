@@ -5,11 +5,11 @@ from typing import Any
 
 import attrs
 
-from dynacache.common.security.grants import parse_grant
-from dynacache.common.security.tokens import Tokens
 from dynacache.core.node.admin.namespaces import PendingChange
 from dynacache.core.node.catalogue.sync import CatalogueSync
 from dynacache.core.runtime.turn import Turn
+from dynacache.core.security.grants import parse_grant
+from dynacache.core.security.tokens import Tokens
 from dynacache.errors import InvalidRequest
 from dynacache.types import Level
 

@@ -16,10 +16,10 @@ from typing import Final
 
 import attrs
 
-from dynacache.common.events import ConnectionId, Message
 from dynacache.common.placement.placement import Placement
 from dynacache.common.versioning.hybrid_clock import HybridClock
 from dynacache.common.wire.positions import CLOCK_AT
+from dynacache.core.events import ConnectionId, Message
 from dynacache.core.node.peers.members import GONE, Members
 from dynacache.core.runtime.in_flight import Pending
 from dynacache.core.runtime.tally import required_answers

@@ -22,8 +22,6 @@ from typing import Final, Protocol
 
 import attrs
 
-from dynacache.common.events import ConnectionId, Message
-from dynacache.common.metadata.catalogue import Entry
 from dynacache.common.namespaces.names import check_name
 from dynacache.common.versioning.attachments import TAG_LIMIT_BYTES
 from dynacache.common.versioning.hybrid_clock import milliseconds
@@ -34,6 +32,8 @@ from dynacache.common.wire.replies import Done
 from dynacache.common.wire.requests import fields_of
 from dynacache.common.wire.rows import build
 from dynacache.config.coordination import CoordinationConfig
+from dynacache.core.events import ConnectionId, Message
+from dynacache.core.metadata.catalogue import Entry
 from dynacache.core.node.catalogue.acknowledgements import Finished
 from dynacache.core.node.catalogue.invalidation_log import InvalidationLog
 from dynacache.core.runtime.in_flight import InFlight, Pending

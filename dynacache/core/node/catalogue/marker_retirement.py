@@ -2,7 +2,7 @@
 
 Once a node has swept its store and its hints, it needs a marker only against records that arrive from nodes which have
 not applied it. So beyond a limit it *retires* the oldest markers: it drops them and raises a watermark for their
-namespace (``common.metadata.marker_log``). Resident records below the watermark stay. Two rules replace the markers:
+namespace (``core.metadata.marker_log``). Resident records below the watermark stay. Two rules replace the markers:
 
 - A node that has missed retired markers evicts its own records below the watermark: the tagged ones for tags, and all
   of them for patterns. Anti-entropy brings back those that are still valid.
@@ -21,12 +21,12 @@ from typing import Final, NamedTuple
 
 import attrs
 
-from dynacache.common.metadata.catalogue import Catalogue
-from dynacache.common.metadata.marker_log import MarkerLog
 from dynacache.common.versioning.hybrid_clock import COUNTER_BITS
 from dynacache.common.wire.marker_names import ALL_TAGS, FLUSH, PATTERN, TAG, marker_name, parse_marker_name
 from dynacache.common.wire.patterns import whole_prefix
 from dynacache.config.coordination import CoordinationConfig
+from dynacache.core.metadata.catalogue import Catalogue
+from dynacache.core.metadata.marker_log import MarkerLog
 from dynacache.core.repair.hints.store import Hint, HintStore
 from dynacache.core.runtime.turn import Turn
 from dynacache.core.storage.engine import Engine

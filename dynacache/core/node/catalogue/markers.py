@@ -17,8 +17,6 @@ from typing import Final, NamedTuple
 
 import attrs
 
-from dynacache.common.metadata.catalogue import Catalogue, Entry
-from dynacache.common.metadata.marker_log import MarkerLog
 from dynacache.common.versioning.hybrid_clock import COUNTER_BITS, milliseconds
 from dynacache.common.wire.marker_names import (
     ALL_TAGS,
@@ -29,6 +27,8 @@ from dynacache.common.wire.marker_names import (
     marker_name,
     parse_marker_name,
 )
+from dynacache.core.metadata.catalogue import Catalogue, Entry
+from dynacache.core.metadata.marker_log import MarkerLog
 from dynacache.core.node.catalogue.marker_retirement import MarkerRetirement
 from dynacache.core.runtime.turn import Turn
 from dynacache.core.storage.engine import Engine

@@ -11,15 +11,15 @@ from typing import Final
 
 import attrs
 
-from dynacache.common.events import ConnectionId, Message
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire import messages
 from dynacache.common.wire.messages import READ_REPLY, WRITE, WRITE_ACK
 from dynacache.common.wire.peers import WHOLE_GROUP, ReadReply, Write, WriteAck
 from dynacache.common.wire.positions import ACK_SERVED_AT
 from dynacache.common.wire.rows import build, unpack, with_field
+from dynacache.core.events import ConnectionId, Message
 from dynacache.core.node.catalogue.sync import CatalogueSync
 from dynacache.core.runtime.turn import Turn
+from dynacache.core.versioning.records import packed
 from dynacache.errors import NotReady
 from dynacache.types import NodeId
 

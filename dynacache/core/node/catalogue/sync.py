@@ -21,17 +21,17 @@ from typing import Final, NamedTuple
 
 import attrs
 
-from dynacache.common.events import ConnectionId, Message
-from dynacache.common.metadata.catalogue import Catalogue, Entry, check_entry
-from dynacache.common.metadata.marker_log import MarkerLog, Report, parse_watermarks
-from dynacache.common.metadata.namespaces import Namespaces, namespace_concerned
-from dynacache.common.metadata.recent_markers import is_covered
 from dynacache.common.versioning.hybrid_clock import COUNTER_BITS, milliseconds
 from dynacache.common.wire.marker_names import MARKER_PREFIX
 from dynacache.common.wire.messages import CATALOGUE
 from dynacache.common.wire.peers import CataloguePage, CataloguePull, CataloguePush, CatalogueTaken, unnumbered
 from dynacache.common.wire.positions import CLOCK_AT
 from dynacache.common.wire.rows import ABSENT, build, unpack
+from dynacache.core.events import ConnectionId, Message
+from dynacache.core.metadata.catalogue import Catalogue, Entry, check_entry
+from dynacache.core.metadata.marker_log import MarkerLog, Report, parse_watermarks
+from dynacache.core.metadata.namespaces import Namespaces, namespace_concerned
+from dynacache.core.metadata.recent_markers import is_covered
 from dynacache.core.node.catalogue.acknowledgements import OPTIONAL_WAIT_MS, CatalogueChange, Finished, LevelCheck
 from dynacache.core.node.peers.members import GONE, Members
 from dynacache.core.node.peers.requests import PeerRequests

@@ -23,11 +23,11 @@ from typing import Final
 
 import attrs
 
-from dynacache.common.events import ConnectionId, Disconnected, Message
 from dynacache.common.wire.peers import LagReply, Standby, StandbyAck
 from dynacache.common.wire.rows import build, unpack
 from dynacache.core.coordinator.request.key_order import KeyOrder
 from dynacache.core.coordinator.write.writer import Writer
+from dynacache.core.events import ConnectionId, Disconnected, Message
 from dynacache.core.node.peers.members import Members
 from dynacache.core.runtime.cluster_view import ClusterView
 from dynacache.core.runtime.jobs import Job, Jobs, Task, Until

@@ -25,9 +25,9 @@ from typing import Final, NamedTuple
 
 import attrs
 
-from dynacache.common.events import ConnectionId, Message
 from dynacache.common.wire.peers import Lag, LagReply
 from dynacache.common.wire.rows import ABSENT, build, unpack
+from dynacache.core.events import ConnectionId, Message
 from dynacache.core.node.catalogue.sync import CatalogueSync
 from dynacache.core.node.health.lost_coordinators import LostCoordinators
 from dynacache.core.repair.anti_entropy.core import AntiEntropy

@@ -28,8 +28,8 @@ from typing import Any, Final
 
 import attrs
 
-from dynacache.common.events import MemoryMeasured, TrimMemory
 from dynacache.config.memory import MemoryConfig
+from dynacache.core.events import MemoryMeasured, TrimMemory
 from dynacache.core.runtime.costs import BACKGROUND_COPIES
 from dynacache.core.runtime.turn import Turn
 from dynacache.core.storage.engine import Engine

@@ -20,10 +20,10 @@ from typing import Final
 
 import attrs
 
-from dynacache.common.events import ConnectionId
 from dynacache.common.placement.identity import zone_of
 from dynacache.common.wire.peers import Clock, Clocked
 from dynacache.common.wire.rows import build
+from dynacache.core.events import ConnectionId
 from dynacache.core.node.peers.members import Members
 from dynacache.core.runtime.cluster_view import ClusterView
 from dynacache.core.runtime.links import Link

@@ -21,13 +21,12 @@ from typing import Final
 
 import attrs
 
-from dynacache.common.events import Message
 from dynacache.common.versioning.actors import ActorIssuer
 from dynacache.common.versioning.hybrid_clock import COUNTER_BITS, milliseconds
 from dynacache.common.versioning.layout import KIND_AT, decode
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire.peers import Clock, Clocked
 from dynacache.common.wire.rows import build
+from dynacache.core.events import Message
 from dynacache.core.node.health.clock_watch import ClockWatch, Difference, Trust
 from dynacache.core.repair.hints.store import HintStore
 from dynacache.core.runtime.cluster_view import ClusterView
@@ -38,6 +37,7 @@ from dynacache.core.storage.engine import Engine
 from dynacache.core.storage.primitives import read_times
 from dynacache.core.storage.records import deleted_ms, is_tombstone
 from dynacache.core.storage.walks import advance
+from dynacache.core.versioning.records import packed
 from dynacache.types import Instant, NodeId
 
 _ASSESS_AT_ONCE_MS: Final = 50

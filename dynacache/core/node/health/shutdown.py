@@ -13,9 +13,9 @@ from typing import Final
 
 import attrs
 
-from dynacache.common.events import Stopped
 from dynacache.config import NetworkConfig
 from dynacache.core.coordinator.transaction.acknowledgements import ITSELF
+from dynacache.core.events import Stopped
 from dynacache.core.node.health.handover import Handover
 from dynacache.core.node.health.sole_copies import SoleCopies
 from dynacache.core.node.peers.members import Members

@@ -17,17 +17,17 @@ from typing import Final
 
 import attrs
 
-from dynacache.common.events import Message
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire.peers import Read, ReadReply, unnumbered
 from dynacache.common.wire.rows import unpack
 from dynacache.core.coordinator.read.operation import ReadOperation, ReadResult
 from dynacache.core.coordinator.read.reader import Reader
 from dynacache.core.coordinator.read.repair import RepairGroup
+from dynacache.core.events import Message
 from dynacache.core.node.peers.requests import PeerRequests
 from dynacache.core.runtime.cluster_view import ClusterView
 from dynacache.core.runtime.turn import NO_CLIENT, Turn
 from dynacache.core.storage.changes import Repair
+from dynacache.core.versioning.records import packed
 from dynacache.errors import Overloaded
 from dynacache.types import Level, NodeId
 

@@ -25,9 +25,9 @@ from typing import Final, NamedTuple
 
 import attrs
 
-from dynacache.common.events import ConnectionId, Note
 from dynacache.common.wire.peers import Clock
 from dynacache.common.wire.rows import build
+from dynacache.core.events import ConnectionId, Note
 from dynacache.core.node.health.handover import Handover
 from dynacache.core.repair.transfer.core import PROBE_S, Transfer
 from dynacache.core.runtime.cluster_view import ClusterView

@@ -6,8 +6,8 @@ refuses because the member tables differ fails; the tables have been merged by t
 
 import attrs
 
-from dynacache.common.events import ConnectionId, Message
 from dynacache.common.wire.peers import numbered
+from dynacache.core.events import ConnectionId, Message
 from dynacache.core.repair.ports import Waiter
 from dynacache.core.runtime.in_flight import InFlight, Pending
 from dynacache.core.runtime.links import Links

@@ -8,11 +8,11 @@ from collections.abc import Callable, Mapping
 
 import attrs
 
-from dynacache.common.events import ConnectionId, Message
 from dynacache.common.placement.placement import Placement
 from dynacache.common.versioning.hybrid_clock import milliseconds
 from dynacache.common.wire.messages import FENCE
 from dynacache.common.wire.positions import CLOCK_AT, DIGEST_AT, REQUEST_ID_AT
+from dynacache.core.events import ConnectionId, Message
 from dynacache.core.node.peers.requests import PeerRequests
 from dynacache.core.repair.ports import Core, Handler
 from dynacache.core.runtime.cluster_view import ClusterView

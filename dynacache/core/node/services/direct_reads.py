@@ -15,12 +15,12 @@ from typing import Final
 import attrs
 
 from dynacache.common import fast_paths
-from dynacache.common.events import ConnectionId, Message
 from dynacache.common.versioning.hybrid_clock import COUNTER_BITS
 from dynacache.common.wire.messages import CALL, GET, GET_HITS, HIT_LIMIT_BYTES, HITS_LIMIT_KEYS
 from dynacache.core.coordinator.read.local import LocalReader
 from dynacache.core.coordinator.request.key_order import KeyOrder
 from dynacache.core.coordinator.request.locality import is_elsewhere
+from dynacache.core.events import ConnectionId, Message
 from dynacache.core.node.health.clock_watch import ClockWatch
 from dynacache.core.node.peers.members import Members
 from dynacache.core.node.services.sampling import Sampling

@@ -7,12 +7,12 @@ and does for every timer, lost link and refusal, and for a request that waits be
 from collections.abc import Sequence, Sized
 from typing import Any
 
-from dynacache.common.events import ConnectionId, Message
 from dynacache.common.wire.peer_shapes import has_shape
 from dynacache.common.wire.positions import REQUEST_ID_AT
 from dynacache.core.coordinator.request.key_order import LOOPBACK
 from dynacache.core.coordinator.transaction.acknowledgements import ITSELF
 from dynacache.core.coordinator.transaction.context import TransactionContext
+from dynacache.core.events import ConnectionId, Message
 
 
 class DirectTransactions:

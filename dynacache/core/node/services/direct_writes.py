@@ -26,7 +26,6 @@ from collections.abc import Callable
 from itertools import chain
 from typing import Any, Final
 
-from dynacache.common.events import ConnectionId, Effects, Message
 from dynacache.common.versioning.hybrid_clock import COUNTER_BITS
 from dynacache.common.wire.deadlines import AGE_SLACK_MS
 from dynacache.common.wire.messages import DELETE, FORWARD, READ, READ_REPLY, SET, STAMP, TIME, WRITE, WRITE_MANY
@@ -47,6 +46,7 @@ from dynacache.core.coordinator.request.lateness import AGE_SLACK_S
 from dynacache.core.coordinator.request.origin import Origin, Sender
 from dynacache.core.coordinator.write.group import GROUP_LIMIT_BYTES
 from dynacache.core.coordinator.write.replica import Replica
+from dynacache.core.events import ConnectionId, Effects, Message
 from dynacache.core.node.catalogue.record_filter import RecordFilter
 from dynacache.core.node.services.direct_reads import DirectReads
 from dynacache.core.node.services.direct_transactions import DirectTransactions

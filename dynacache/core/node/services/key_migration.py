@@ -14,16 +14,16 @@ from typing import Final
 
 import attrs
 
-from dynacache.common.metadata.namespaces import Namespaces
 from dynacache.common.namespaces.names import namespace_of, without_factor
 from dynacache.common.placement.partitions import partition_of_key
 from dynacache.common.versioning.hybrid_clock import milliseconds
-from dynacache.common.versioning.records.packed import strip_local
 from dynacache.core.coordinator.local.store import LocalStore
+from dynacache.core.metadata.namespaces import Namespaces
 from dynacache.core.runtime.cluster_view import ClusterView
 from dynacache.core.runtime.turn import Turn
 from dynacache.core.storage.engine import Engine
 from dynacache.core.storage.walks import advance
+from dynacache.core.versioning.records.packed import strip_local
 from dynacache.errors import DynacacheError
 
 INTERVAL_S: Final = 1.0

@@ -5,11 +5,11 @@ from typing import Final
 
 import attrs
 
-from dynacache.common.events import ConnectionId, Message
 from dynacache.common.namespaces.names import DEFAULT, LAYOUTS, is_in_named_namespace, prefix
 from dynacache.common.wire.marker_names import FLUSH
 from dynacache.common.wire.peers import SWEEPING, Holds, HoldsReply, unnumbered
 from dynacache.common.wire.rows import build, unpack
+from dynacache.core.events import ConnectionId, Message
 from dynacache.core.node.catalogue.acknowledgements import Finished
 from dynacache.core.node.peers.members import Members
 from dynacache.core.node.peers.requests import PeerRequests

@@ -4,10 +4,6 @@ from typing import Any, Final
 
 import attrs
 
-from dynacache.common.events import ConnectionId, Message
-from dynacache.common.metadata.catalogue import Catalogue
-from dynacache.common.metadata.namespaces import Namespaces
-from dynacache.common.security.grants import Grant
 from dynacache.common.wire.messages import EVENTS, LISTEN, PUBLISH, SUBSCRIBE, TRACK, UNSUBSCRIBE
 from dynacache.common.wire.patterns import literal_prefix
 from dynacache.common.wire.positions import SUBSCRIPTION_AT
@@ -17,8 +13,12 @@ from dynacache.core.coordinator.push.channels import Channels
 from dynacache.core.coordinator.push.key_events import KeyEvents
 from dynacache.core.coordinator.push.notifications import Notifier
 from dynacache.core.coordinator.push.subscriptions import Subscriptions
+from dynacache.core.events import ConnectionId, Message
+from dynacache.core.metadata.catalogue import Catalogue
+from dynacache.core.metadata.namespaces import Namespaces
 from dynacache.core.runtime.cluster_view import ClusterView
 from dynacache.core.runtime.turn import Turn
+from dynacache.core.security.grants import Grant
 from dynacache.core.storage.changes import Cause
 from dynacache.core.storage.engine import Engine
 

@@ -7,10 +7,10 @@ next one may not have the port.
 
 import attrs
 
-from dynacache.common.events import Address, ConnectionId, Message
 from dynacache.common.features import Feature
 from dynacache.common.wire.peers import ClusterPort, RedisPort
 from dynacache.common.wire.rows import build, unpack
+from dynacache.core.events import Address, ConnectionId, Message
 from dynacache.core.node.peers.members import Members
 from dynacache.core.runtime.cluster_view import ClusterView
 from dynacache.core.runtime.turn import Turn

@@ -15,7 +15,6 @@ A turn can take over at any point (``coordinator.request.relayed``), and must se
 import math
 from typing import Any, Final
 
-from dynacache.common.events import ConnectionId, Message, RoutingPolicy
 from dynacache.common.versioning.hybrid_clock import COUNTER_BITS
 from dynacache.common.wire.messages import DONE, FORWARD, FORWARD_REPLY, GET, MISS, NUMBER, RESULT, VALUE
 from dynacache.common.wire.peers import Forward, ForwardReply
@@ -23,6 +22,7 @@ from dynacache.common.wire.requests import KEY_AT, RID_AT
 from dynacache.common.wire.rows import position
 from dynacache.core.coordinator.dispatch.fast_path import SMALL_RECORD_BYTES
 from dynacache.core.coordinator.request.relayed import Relayed
+from dynacache.core.events import ConnectionId, Message, RoutingPolicy
 from dynacache.core.node.services.direct_reads import DirectReads
 from dynacache.core.runtime.routes import Route
 

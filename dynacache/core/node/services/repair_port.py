@@ -7,13 +7,13 @@ from typing import Final
 
 import attrs
 
-from dynacache.common.events import ConnectionId, Message
-from dynacache.common.metadata.catalogue import Catalogue
 from dynacache.common.placement.placement import Placement
 from dynacache.common.wire.messages import PAGE
 from dynacache.common.wire.peers import Page
 from dynacache.common.wire.positions import PAGE_CATALOGUE_AT
 from dynacache.common.wire.rows import with_field
+from dynacache.core.events import ConnectionId, Message
+from dynacache.core.metadata.catalogue import Catalogue
 from dynacache.core.node.peers.requests import PeerRequests
 from dynacache.core.repair.ports import Waiter
 from dynacache.core.runtime.cluster_view import ClusterView

@@ -15,10 +15,10 @@ from typing import Final
 import attrs
 from pyroaring import FrozenBitMap
 
-from dynacache.common.events import ConnectionId, Message
-from dynacache.common.metadata.namespaces import Namespaces
 from dynacache.common.wire.peers import Muted
 from dynacache.common.wire.rows import build, unpack
+from dynacache.core.events import ConnectionId, Message
+from dynacache.core.metadata.namespaces import Namespaces
 from dynacache.core.node.health.handover import Handover
 from dynacache.core.runtime.cluster_view import ClusterView
 from dynacache.core.runtime.turn import Turn

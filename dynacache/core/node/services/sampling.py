@@ -6,12 +6,12 @@ from typing import Any, Final
 
 import attrs
 
-from dynacache.common.events import Message
-from dynacache.common.metadata.namespaces import Namespaces
 from dynacache.common.namespaces.names import DEFAULT, namespace_of, without_factor
 from dynacache.common.wire.messages import GET
 from dynacache.config.observability import ObservabilityConfig
 from dynacache.core.coordinator.push.key_events import KeyEvents
+from dynacache.core.events import Message
+from dynacache.core.metadata.namespaces import Namespaces
 from dynacache.core.observability.activity import EVICTIONS, HITS, REASONS, Activity
 from dynacache.core.observability.busy_keys import DEFAULT_READS_PER_S, BusyKeys
 from dynacache.core.observability.cpu_load import CpuLoad

@@ -10,11 +10,11 @@ from typing import Final, TypeGuard
 
 import attrs
 
-from dynacache.common.events import ConnectionId, Message
 from dynacache.common.wire.peers import ScriptsReply, ScriptsRequest, unnumbered
 from dynacache.common.wire.replies import Result
 from dynacache.common.wire.requests import fields_of
 from dynacache.common.wire.rows import build, unpack
+from dynacache.core.events import ConnectionId, Message
 from dynacache.core.node.peers.members import Members
 from dynacache.core.node.peers.requests import PeerRequests
 from dynacache.core.redis.lua.scripts import Scripts

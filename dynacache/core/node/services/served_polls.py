@@ -1,8 +1,8 @@
 """The requests of subscribers that a node serves although it refuses other native requests."""
 
-from dynacache.common.events import Message
 from dynacache.common.wire.messages import EVENTS, LISTEN, UNSUBSCRIBE
 from dynacache.common.wire.requests import field_of
+from dynacache.core.events import Message
 from dynacache.core.node.services.push import Push
 
 

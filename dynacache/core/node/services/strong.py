@@ -5,8 +5,6 @@ from functools import partial
 from random import Random
 from typing import Any
 
-from dynacache.common.events import ConnectionId, Message
-from dynacache.common.metadata.namespaces import Namespaces
 from dynacache.common.namespaces.names import namespace_of
 from dynacache.common.versioning.hybrid_clock import milliseconds
 from dynacache.common.wire.marker_names import TAG
@@ -19,6 +17,8 @@ from dynacache.core.coordinator.dispatch.dispatcher import Handler
 from dynacache.core.coordinator.request.forward import Forwarder
 from dynacache.core.coordinator.request.routing import Router
 from dynacache.core.coordinator.transaction.programs import Programs
+from dynacache.core.events import ConnectionId, Message
+from dynacache.core.metadata.namespaces import Namespaces
 from dynacache.core.node.catalogue.invalidate import parse_invalidation
 from dynacache.core.node.peers.members import Members
 from dynacache.core.node.peers.requests import PeerRequests

@@ -4,7 +4,7 @@ from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
 from dynacache.common.datatypes.listings import Listing
-from dynacache.common.datatypes.sorted_sets import ABOVE_MINIMUM, BELOW_MAXIMUM
+from dynacache.core.datatypes.sorted_sets import ABOVE_MINIMUM, BELOW_MAXIMUM
 from dynacache.core.redis import native
 from dynacache.core.redis.arguments import double, integer, options, slice_of, syntax_error
 from dynacache.core.redis.mapping import NAME_TYPES, member_bytes

@@ -13,11 +13,11 @@ from typing import Any, Final
 
 import attrs
 
-from dynacache.client.rounds import SHORTEST_INTERVAL_S, Pace, pace_of_rounds
-from dynacache.client.watching import EventsLost, Interest
+from dynacache.common.interests import EventsLost, Interest
+from dynacache.common.rounds import SHORTEST_INTERVAL_S, Pace, pace_of_rounds
 from dynacache.common.wire.messages import TRACK
-from dynacache.common.wire.named_changes import UNKNOWN, Subject
 from dynacache.common.wire.requests import build
+from dynacache.core.coordinator.local.named_changes import UNKNOWN, Subject
 from dynacache.core.redis.tracking.table import TrackingTable
 
 HEARTBEAT_S: Final = 0.25

@@ -10,7 +10,7 @@ from typing import Final
 
 import attrs
 
-from dynacache.common.wire.named_changes import UNCHANGED, change_digest
+from dynacache.core.coordinator.local.named_changes import UNCHANGED, change_digest
 
 LIMIT_COUNT: Final = 4_096
 _LIFETIME_TICKS: Final = 8

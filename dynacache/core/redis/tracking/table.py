@@ -18,11 +18,11 @@ from typing import Final
 
 import attrs
 
-from dynacache.common.events import Message
 from dynacache.common.namespaces.names import DEFAULT, namespace_of, user_key
 from dynacache.common.wire.messages import ERROR
 from dynacache.common.wire.metadata import META_KEY_STATES
-from dynacache.common.wire.named_changes import FLUSHED, Subject
+from dynacache.core.coordinator.local.named_changes import FLUSHED, Subject
+from dynacache.core.events import Message
 from dynacache.core.redis.tracking.own_changes import OwnChanges
 from dynacache.errors import RequestError, error_from_code
 

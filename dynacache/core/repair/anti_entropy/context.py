@@ -14,7 +14,6 @@ from pyroaring import BitMap
 from dynacache.common.placement.partitions import partition_of_key
 from dynacache.common.placement.placement import Placement
 from dynacache.common.versioning.hybrid_clock import timestamp_at
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire.messages import KEY_LIMIT_BYTES
 from dynacache.config.repair import RepairConfig
 from dynacache.core.repair.anti_entropy.differences import Entry
@@ -27,6 +26,7 @@ from dynacache.core.repair.ports import RepairPort
 from dynacache.core.repair.replica_state import is_outdated, pack_state, unpack_last_syncs, unpack_state
 from dynacache.core.storage.engine import WITNESSED, Engine
 from dynacache.core.storage.merkle.listing import REAPED
+from dynacache.core.versioning.records import packed
 from dynacache.errors import InvalidRequest, OutOfMemory
 from dynacache.types import NodeId
 

@@ -20,10 +20,10 @@ from functools import partial
 import attrs
 from pyroaring import BitMap
 
-from dynacache.common.events import ConnectionId
 from dynacache.common.placement.placement import Placement
-from dynacache.common.placement.ring_rules import witnesses
 from dynacache.config.repair import RepairConfig
+from dynacache.core.events import ConnectionId
+from dynacache.core.placement.ring_rules import witnesses
 from dynacache.core.repair.anti_entropy.context import AntiEntropyContext, Fresh, Reconcile
 from dynacache.core.repair.anti_entropy.doubt_watch import DoubtWatch
 from dynacache.core.repair.anti_entropy.pace import Pace

@@ -15,8 +15,6 @@ import attrs
 
 from dynacache.common.versioning.hybrid_clock import timestamp_at
 from dynacache.common.versioning.layout import KIND_AT
-from dynacache.common.versioning.records import packed
-from dynacache.common.versioning.records.page_diff import is_large
 from dynacache.core.repair.anti_entropy.differences import (
     BOTH,
     EVICT,
@@ -32,6 +30,8 @@ from dynacache.core.repair.anti_entropy.differences import (
 from dynacache.core.repair.anti_entropy.session import Session
 from dynacache.core.repair.anti_entropy.tree_nodes import PREFIX_BITS, pack_numbers
 from dynacache.core.storage.merkle.listing import GHOST, NEAR_MS, REAPED, RESIDENT
+from dynacache.core.versioning.records import packed
+from dynacache.core.versioning.records.page_diff import is_large
 from dynacache.errors import DynacacheError
 
 Side = dict[int, tuple[Entry, bytes | None]]

@@ -4,11 +4,11 @@ from collections.abc import Callable, Iterable
 
 import attrs
 
-from dynacache.common.events import ConnectionId
 from dynacache.common.versioning.hybrid_clock import milliseconds
-from dynacache.common.versioning.records import packed
+from dynacache.core.events import ConnectionId
 from dynacache.core.repair.anti_entropy.context import AntiEntropyContext
 from dynacache.core.repair.anti_entropy.tree_nodes import PREFIX_BITS
+from dynacache.core.versioning.records import packed
 from dynacache.types import NodeId
 
 

@@ -14,13 +14,12 @@ from typing import Any
 import attrs
 from pyroaring import BitMap
 
-from dynacache.common.events import ConnectionId, Message
 from dynacache.common.placement.partitions import partition_of_key
 from dynacache.common.versioning.hybrid_clock import milliseconds
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire.messages import COMPARE, ENTRIES, GROUP_LIMIT_KEYS, RECORDS
 from dynacache.common.wire.peers import Compare, CompareReply, Differences, Entries, Records, RecordsAck
 from dynacache.common.wire.rows import build, unpack
+from dynacache.core.events import ConnectionId, Message
 from dynacache.core.repair.anti_entropy.context import AntiEntropyContext, size_of
 from dynacache.core.repair.anti_entropy.differences import unpack_entries
 from dynacache.core.repair.anti_entropy.leaf_repair import (
@@ -37,6 +36,7 @@ from dynacache.core.repair.anti_entropy.tree_nodes import PREFIX_BITS, TOP, pack
 from dynacache.core.repair.ports import Handler
 from dynacache.core.repair.replica_state import unpack_partitions
 from dynacache.core.storage.changes import Repair
+from dynacache.core.versioning.records import packed
 from dynacache.errors import DynacacheError
 from dynacache.types import NodeId
 

@@ -11,8 +11,8 @@ from typing import Any, Concatenate, ParamSpec, Self, TypeVar
 
 import attrs
 
-from dynacache.common.events import Message
 from dynacache.common.wire.peers import unnumbered
+from dynacache.core.events import Message
 from dynacache.core.repair.anti_entropy.context import AntiEntropyContext, size_of
 from dynacache.errors import DynacacheError
 from dynacache.types import NodeId

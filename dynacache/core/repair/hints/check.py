@@ -14,12 +14,11 @@ from typing import Any
 
 import attrs
 
-from dynacache.common.events import ConnectionId, Message
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire.peers import ONLY_THE_TIME, Read, ReadReply
 from dynacache.common.wire.rows import build, unpack
 from dynacache.core.coordinator.local.store import LocalStore
 from dynacache.core.coordinator.read.times import time_answer
+from dynacache.core.events import ConnectionId, Message
 from dynacache.core.repair.hints.offer import OfferedHint
 from dynacache.core.runtime.cluster_view import ClusterView
 from dynacache.core.runtime.in_flight import InFlight, Pending
@@ -27,6 +26,7 @@ from dynacache.core.runtime.routes import Route
 from dynacache.core.runtime.timeline import timeout_class_ms
 from dynacache.core.runtime.turn import Turn
 from dynacache.core.storage.records import is_tombstone
+from dynacache.core.versioning.records import packed
 from dynacache.types import NodeId
 
 

@@ -10,10 +10,10 @@ from typing import Final
 
 import attrs
 
-from dynacache.common.events import ConnectionId, Message
 from dynacache.common.wire.peers import Write, exceptions_of
 from dynacache.common.wire.rows import build, with_field
 from dynacache.core.coordinator.local.store import LocalStore
+from dynacache.core.events import ConnectionId, Message
 from dynacache.core.repair.hints.store import HintStore, LostWrite
 from dynacache.core.runtime.cluster_view import ClusterView
 from dynacache.core.runtime.in_flight import InFlight, Pending

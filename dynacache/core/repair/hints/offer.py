@@ -9,11 +9,10 @@ from typing import Protocol
 
 import attrs
 
-from dynacache.common.events import ConnectionId, Message
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire.peers import BELOW_WATERMARK, WHOLE_GROUP, Write, exceptions_of
 from dynacache.common.wire.rows import build
 from dynacache.core.coordinator.local.store import LocalStore
+from dynacache.core.events import ConnectionId, Message
 from dynacache.core.repair.hints.store import Hint
 from dynacache.core.runtime.cluster_view import ClusterView
 from dynacache.core.runtime.in_flight import InFlight, Pending
@@ -22,6 +21,7 @@ from dynacache.core.runtime.tally import Tally
 from dynacache.core.runtime.timeline import timeout_class_ms
 from dynacache.core.runtime.turn import Turn
 from dynacache.core.storage.changes import Repair
+from dynacache.core.versioning.records import packed
 from dynacache.errors import DynacacheError, NeedsWhole
 from dynacache.types import Level, NodeId
 

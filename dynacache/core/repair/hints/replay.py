@@ -47,12 +47,11 @@ from typing import Any, Final
 
 import attrs
 
-from dynacache.common.events import ConnectionId, Message
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire.peers import BELOW_WATERMARK, TAKEN_UNCOUNTED, WHOLE_GROUP, Write, exceptions_of
 from dynacache.common.wire.rows import build, with_field
 from dynacache.config.hints import HintConfig
 from dynacache.core.coordinator.local.store import LocalStore
+from dynacache.core.events import ConnectionId, Message
 from dynacache.core.repair.hints.check import HintCheck, Verdict
 from dynacache.core.repair.hints.evictions import Evictions
 from dynacache.core.repair.hints.offer import Offer, OfferedHint, Result
@@ -64,6 +63,7 @@ from dynacache.core.runtime.routes import Route
 from dynacache.core.runtime.timeline import timeout_class_ms
 from dynacache.core.runtime.turn import Turn
 from dynacache.core.storage.changes import Repair
+from dynacache.core.versioning.records import packed
 from dynacache.errors import DynacacheError, NeedsWhole
 from dynacache.types import NodeId
 

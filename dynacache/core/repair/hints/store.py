@@ -26,10 +26,10 @@ import attrs
 
 from dynacache.common.versioning.kernel import covers
 from dynacache.common.versioning.layout import ENTRY_COUNT_AT, KIND_AT, LOCAL_AT, decode
-from dynacache.common.versioning.records import packed
 from dynacache.config.hints import HintConfig
 from dynacache.core.storage.segments import Log, Queue
 from dynacache.core.storage.tables import Table
+from dynacache.core.versioning.records import packed
 from dynacache.errors import DynacacheError, Overloaded
 from dynacache.types import NodeId
 

@@ -17,15 +17,14 @@ from typing import Any
 import attrs
 from pyroaring import BitMap
 
-from dynacache.common.events import Message
-from dynacache.common.placement.continuity import gained
 from dynacache.common.placement.placement import Placement
 from dynacache.common.versioning.hybrid_clock import timestamp_at
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire.messages import PULL
 from dynacache.common.wire.peers import Pull, unnumbered
 from dynacache.common.wire.positions import CLOCK_AT
 from dynacache.config.transfer import TransferConfig
+from dynacache.core.events import Message
+from dynacache.core.placement.continuity import gained
 from dynacache.core.repair.load_meter import LoadMeter
 from dynacache.core.repair.ports import Handler, RepairPort
 from dynacache.core.repair.replica_state import is_outdated
@@ -45,6 +44,7 @@ from dynacache.core.storage.engine import Engine
 from dynacache.core.storage.refill import Refill
 from dynacache.core.storage.snapshot import HasRoom, unpack_ghosts
 from dynacache.core.storage.walks import advance
+from dynacache.core.versioning.records import packed
 from dynacache.errors import DynacacheError, InvalidOption
 from dynacache.types import NodeId
 

@@ -16,20 +16,20 @@ from typing import Any
 import attrs
 from pyroaring import BitMap
 
-from dynacache.common.events import Message
 from dynacache.common.placement.checks import U64_MAX, WireValueError, integer, sequence, shown
 from dynacache.common.placement.partitions import partition_of_key
 from dynacache.common.placement.placement import Placement
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire import peers
 from dynacache.common.wire.messages import KEY_LIMIT_BYTES
 from dynacache.common.wire.rows import ABSENT, position, unpack
 from dynacache.config.transfer import PAGE_LIMIT_BYTES
+from dynacache.core.events import Message
 from dynacache.core.repair.replica_state import pack_partitions, unpack_last_syncs, unpack_partitions, unpack_state
 from dynacache.core.repair.transfer.leaves import LEAVES_PER_PULL, LEVEL_LIMIT, EqualLeaves
 from dynacache.core.storage.inventory import Inventory
 from dynacache.core.storage.tables import PREFIX_END
 from dynacache.core.storage.uses import USES_LIMIT
+from dynacache.core.versioning.records import packed
 
 PARTITIONS_PER_PULL = 256
 

@@ -10,11 +10,11 @@ per partition. Full replicas are never equal, so their puller sends an inventory
 import attrs
 from pyroaring import BitMap
 
-from dynacache.common.events import Message
 from dynacache.common.wire.peers import Page
 from dynacache.common.wire.positions import REQUEST_ID_AT
 from dynacache.common.wire.rows import build
 from dynacache.config.transfer import TransferConfig
+from dynacache.core.events import Message
 from dynacache.core.repair.load_meter import LoadMeter
 from dynacache.core.repair.ports import RepairPort
 from dynacache.core.repair.replica_state import pack_state

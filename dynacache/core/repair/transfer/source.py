@@ -15,8 +15,8 @@ from itertools import chain, islice, takewhile
 import attrs
 from pyroaring import BitMap
 
-from dynacache.common.events import Message
 from dynacache.config.transfer import PAGE_LIMIT_BYTES
+from dynacache.core.events import Message
 from dynacache.core.repair.token_bucket import TokenBucket
 from dynacache.core.repair.transfer.messages import PARTITIONS_PER_PULL, RECORD_COST_BYTES, Page
 from dynacache.core.repair.transfer.share import LEAST_SHARE

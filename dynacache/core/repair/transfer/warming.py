@@ -25,7 +25,7 @@ from collections.abc import Callable
 import attrs
 
 from dynacache.common.placement.placement import Owners, Placement
-from dynacache.common.placement.ring_rules import witnesses
+from dynacache.core.placement.ring_rules import witnesses
 from dynacache.types import NodeId
 
 

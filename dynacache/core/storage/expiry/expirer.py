@@ -9,14 +9,14 @@ from typing import Final
 import attrs
 
 from dynacache.common.versioning.layout import HEAD_END, KIND_AT
-from dynacache.common.versioning.records import packed
-from dynacache.common.versioning.records.context import make_context
 from dynacache.core.storage.changes import Cause
 from dynacache.core.storage.expiry.tombstones import TombstoneCollector
 from dynacache.core.storage.formats import ENTRY_KEY_AT, ENTRY_SHARD_AT
 from dynacache.core.storage.merkle.contributions import PLAIN_HEADS
 from dynacache.core.storage.records import due_of, is_tombstone
 from dynacache.core.storage.store import Store
+from dynacache.core.versioning.records import packed
+from dynacache.core.versioning.records.context import make_context
 from dynacache.types import MissReason
 
 _TRIM_LOOKS: Final = 8

@@ -22,8 +22,8 @@ from typing import Final, NamedTuple
 
 import attrs
 
-from dynacache.common.datatypes.sorted_views import SortedViews
-from dynacache.common.events import ConnectionId
+from dynacache.core.datatypes.sorted_views import SortedViews
+from dynacache.core.events import ConnectionId
 from dynacache.core.storage.engine import Engine
 from dynacache.errors import OutOfMemory
 

@@ -19,8 +19,8 @@ from dynacache.common.versioning.layout import (
     TOMBSTONE,
     VALUE,
 )
-from dynacache.common.versioning.records import packed
 from dynacache.core.storage import primitives
+from dynacache.core.versioning.records import packed
 
 PREFIX_BITS: Final = 14
 """Bits of a key's hash, below those of its partition, by which leaves are told apart."""

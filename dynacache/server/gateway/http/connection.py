@@ -10,9 +10,9 @@ from functools import partial
 from typing import Any, Final, Protocol
 
 from dynacache.common import fast_paths
-from dynacache.common.events import Message
-from dynacache.common.security.tls.session import HANDSHAKE_BYTE
+from dynacache.common.tls.session import HANDSHAKE_BYTE
 from dynacache.common.wire.messages import MISS
+from dynacache.core.events import Message
 from dynacache.core.observability.slow_log import Sender
 from dynacache.errors import DynacacheError, Overloaded, TlsFailed
 from dynacache.server.connections import Connection

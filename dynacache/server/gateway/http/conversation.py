@@ -33,7 +33,7 @@ from typing import Final
 
 import attrs
 
-from dynacache.common.events import Message
+from dynacache.core.events import Message
 from dynacache.server.gateway.http.messages import Request
 from dynacache.server.gateway.http.parser import SLICE_BYTES, Parser
 

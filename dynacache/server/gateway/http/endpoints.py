@@ -8,10 +8,10 @@ import attrs
 import trio
 
 from dynacache.client.io.asynchronous.client import AsyncClient, AsyncOperations
-from dynacache.common.security.grants import Grant
-from dynacache.common.security.rules import Rule
 from dynacache.common.wire.limits import Limit
 from dynacache.core.node import Node
+from dynacache.core.security.grants import Grant
+from dynacache.core.security.rules import Rule
 from dynacache.errors import NotReady
 from dynacache.server.connections import Traffic
 from dynacache.server.gateway.http.messages import Request, Response

@@ -5,7 +5,7 @@ import re
 from collections.abc import Sequence
 from typing import Any, Final
 
-from dynacache.common.security.rules import NO_KEYS, READ, Rule
+from dynacache.core.security.rules import NO_KEYS, READ, Rule
 from dynacache.server.gateway.http import problems
 from dynacache.server.gateway.http.endpoints import Endpoint, Gateway
 from dynacache.server.gateway.http.messages import JSON, Request, Response, json_bytes

@@ -9,9 +9,9 @@ from typing import Any, Final
 import trio
 
 from dynacache.common.entropy import monotonic_now
-from dynacache.common.events import HTTP_ROUTING, Note, Received
 from dynacache.common.parsing import format_address
 from dynacache.config import Config
+from dynacache.core.events import HTTP_ROUTING, Note, Received
 from dynacache.errors import NotReady, Overloaded
 from dynacache.server.capacity import Slots
 from dynacache.server.gateway.http.api.values import CODEC

@@ -18,12 +18,10 @@ from urllib.parse import unquote_to_bytes
 
 from msgpack import unpackb
 
-from dynacache.client.encoding.tags import appendix
-from dynacache.client.encoding.values import encode_key
 from dynacache.client.options import ttl_ms_of
 from dynacache.client.requests import Requests
-from dynacache.common.events import Message
-from dynacache.common.security.grants import Grant
+from dynacache.client.tags import appendix
+from dynacache.common.encoding.values import encode_key
 from dynacache.common.wire.messages import DONE, MISS, PAYLOAD_MSGPACK, PAYLOAD_RAW, PAYLOAD_SLIDING, SET, VALUE
 from dynacache.common.wire.metadata import (
     META_COLLECTION,
@@ -36,6 +34,8 @@ from dynacache.common.wire.metadata import (
 )
 from dynacache.common.wire.positions import DONE_METADATA_AT, MISS_REASON_AT
 from dynacache.common.wire.requests import KEY_AT, OPERATION_ID_AT, position
+from dynacache.core.events import Message
+from dynacache.core.security.grants import Grant
 from dynacache.errors import DynacacheError
 from dynacache.server.gateway.http.api.arguments import TAGS, TTL, query_arguments
 from dynacache.server.gateway.http.api.values import CODEC, ENVELOPE_DEPTH, parse_json, value_of_body

@@ -11,10 +11,10 @@ import trio
 
 from dynacache.client.calls import Call
 from dynacache.common.entropy import monotonic_now
-from dynacache.common.events import Message, Note
 from dynacache.common.wire.requests import only_reads
 from dynacache.core.admission.core import SMALL_BYTES
 from dynacache.core.coordinator.request.key_order import size_of
+from dynacache.core.events import Message, Note
 from dynacache.errors import AuthenticationFailed, DynacacheError, Overloaded, TlsFailed, UncertainError
 from dynacache.server.connections import Connection
 from dynacache.server.gateway.http.access import withdrawn

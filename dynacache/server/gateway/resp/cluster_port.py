@@ -12,7 +12,7 @@ import attrs
 import trio
 
 from dynacache.common.entropy import draw_nonce, monotonic_now
-from dynacache.common.events import Address
+from dynacache.core.events import Address
 from dynacache.core.redis.client import Client
 from dynacache.core.redis.cluster_session import ClusterSession, RedirectLimit
 from dynacache.core.redis.replies import CommandError

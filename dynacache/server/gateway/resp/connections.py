@@ -10,9 +10,9 @@ from typing import Final, NamedTuple
 import attrs
 
 from dynacache.common.entropy import draw_nonce, monotonic_now
-from dynacache.common.events import Message, Received
 from dynacache.common.parsing import format_address
 from dynacache.common.wire.requests import RID_AT
+from dynacache.core.events import Message, Received
 from dynacache.core.observability.slow_log import Sender, SlowLog
 from dynacache.core.redis.client import Client, Shared
 from dynacache.core.redis.replies import CommandError, encode, translated

@@ -13,8 +13,8 @@ import attrs
 import trio
 
 from dynacache.common.entropy import monotonic_now
-from dynacache.common.events import Address
 from dynacache.common.wire.patterns import compile_pattern
+from dynacache.core.events import Address
 from dynacache.core.node.redis_host import NodeHost
 from dynacache.core.redis.client import Client
 from dynacache.core.redis.replies import Push

@@ -7,16 +7,16 @@ from typing import Final
 import trio
 
 from dynacache.common.entropy import draw_random, monotonic_now, wall_ms_now
-from dynacache.common.events import Message, Note
 from dynacache.common.namespaces.names import prefix
 from dynacache.common.namespaces.notifications import CHANNEL_PREFIX, notifying_namespace
 from dynacache.common.parsing import format_address
-from dynacache.common.security.rules import ADMIN, EVERYTHING, Rule, require
 from dynacache.common.wire.messages import LISTEN
+from dynacache.core.events import Message, Note
 from dynacache.core.node import Node
 from dynacache.core.node.redis_host import NodeHost
 from dynacache.core.observability.slow_log import SlowRequest
 from dynacache.core.redis.client import Client, Shared
+from dynacache.core.security.rules import ADMIN, EVERYTHING, Rule, require
 from dynacache.errors import AuthenticationFailed, NotReady
 from dynacache.server.gateway.resp.cluster_port import ClusterPort, advertised_address
 from dynacache.server.gateway.resp.connections import RespConnection, RespListener

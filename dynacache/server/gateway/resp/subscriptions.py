@@ -21,11 +21,11 @@ from dynacache.client.calls import Call
 from dynacache.client.channels import Listening, Message
 from dynacache.client.io.asynchronous.client import AsyncClient
 from dynacache.client.io.asynchronous.subscription import AsyncSubscription
-from dynacache.client.watching import EventsLost, age_ms
+from dynacache.client.watching import age_ms
 from dynacache.common.entropy import draw_random, monotonic_now
+from dynacache.common.interests import EventsLost
 from dynacache.common.namespaces.names import prefix
 from dynacache.common.namespaces.notifications import subject_of
-from dynacache.common.security.grants import Grant
 from dynacache.common.wire.channel_names import is_sharded, name_of
 from dynacache.common.wire.messages import DONE, LISTEN, SUBSCRIBED
 from dynacache.common.wire.patterns import compile_pattern
@@ -36,6 +36,7 @@ from dynacache.core.redis.client import Client
 from dynacache.core.redis.mapping import value_bytes
 from dynacache.core.redis.replies import Push
 from dynacache.core.redis.slots import fails_as_one_server
+from dynacache.core.security.grants import Grant
 from dynacache.errors import DynacacheError, Overloaded, UnavailableError, UncertainError
 from dynacache.server.connections import Connection
 from dynacache.server.data_loop import DataLoop

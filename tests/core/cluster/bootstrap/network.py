@@ -12,11 +12,11 @@ from functools import partial
 import attrs
 import msgpack
 
-from dynacache.common.events import Address
-from dynacache.common.placement.bootstrap_record import BootstrapRecord, Incarnations
 from dynacache.core.cluster.bootstrap.core import AskState, Bootstrap
 from dynacache.core.cluster.bootstrap.messages import Asking, Known, Lock, Standing, decode, encode
 from dynacache.core.cluster.bootstrap.outcome import Failed, Founded
+from dynacache.core.events import Address
+from dynacache.core.placement.bootstrap_record import BootstrapRecord, Incarnations
 
 NEVER_ANSWERS_S = 1.0
 TICK_S = 0.1

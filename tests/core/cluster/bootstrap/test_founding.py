@@ -7,9 +7,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.common.placement.bootstrap_record import Candidate, Incarnations
 from dynacache.core.cluster.bootstrap.founding import MAX_RENUMBERINGS, Founding, is_later
 from dynacache.core.cluster.bootstrap.messages import Lock, Numbers, Promise, Standing
+from dynacache.core.placement.bootstrap_record import Candidate, Incarnations
 
 
 def candidate(node_id: str, incarnation: int = 1) -> Candidate:

@@ -5,7 +5,6 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.common.placement.bootstrap_record import BootstrapRecord, Candidate
 from dynacache.common.placement.checks import WireValueError
 from dynacache.core.cluster.bootstrap.messages import (
     MAX_CANDIDATES,
@@ -20,6 +19,7 @@ from dynacache.core.cluster.bootstrap.messages import (
     decode,
     encode,
 )
+from dynacache.core.placement.bootstrap_record import BootstrapRecord, Candidate
 
 A = Candidate("a", 1, "10.0.0.1", 7400, "east", 1)
 B = Candidate("b", 2, "10.0.0.2", 7400, "", 2)

@@ -3,10 +3,10 @@
 import attrs
 import pytest
 
-from dynacache.common.placement.bootstrap_record import BootstrapRecord, Candidate
 from dynacache.common.placement.checks import U64_MAX
 from dynacache.common.placement.table import MAX_MEMBERS, MemberEntry, MemberState, MemberTable
 from dynacache.core.cluster.bootstrap.outcome import Failed, Founded, Joined, outcome_of
+from dynacache.core.placement.bootstrap_record import BootstrapRecord, Candidate
 from dynacache.errors import StartupError
 
 A = Candidate("a", 5, "10.0.0.1", 7400, "east", 2)

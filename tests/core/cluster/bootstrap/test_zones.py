@@ -2,10 +2,10 @@
 
 import pytest
 
-from dynacache.common.placement.bootstrap_record import BootstrapRecord, Candidate
 from dynacache.common.placement.identity import location
 from dynacache.core.cluster.bootstrap.core import Founded, Joined
 from dynacache.core.cluster.bootstrap.messages import Known, encode
+from dynacache.core.placement.bootstrap_record import BootstrapRecord, Candidate
 from dynacache.errors import InvalidOption
 from tests.core.cluster.bootstrap.steps import address, bootstrap, failure, settle
 

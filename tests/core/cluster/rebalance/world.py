@@ -7,13 +7,13 @@ from typing import Any
 import attrs
 from pyroaring import BitMap
 
-from dynacache.common.events import ConnectionId, Message
 from dynacache.common.placement.placement import Placement
 from dynacache.common.placement.table import MemberEntry, MemberState, MemberTable
 from dynacache.common.wire.messages import FENCED
 from dynacache.common.wire.peers import Fence, unnumbered
 from dynacache.config.cluster import ClusterConfig
 from dynacache.core.cluster.rebalance.change import RingChange
+from dynacache.core.events import ConnectionId, Message
 from dynacache.core.repair.ports import Waiter
 from dynacache.core.repair.replica_state import pack_state
 from dynacache.types import NodeId

@@ -2,7 +2,6 @@
 
 import attrs
 
-from dynacache.common.events import HTTP_ROUTING, NATIVE_ROUTING, Connected, Effects
 from dynacache.common.namespaces.names import qualify
 from dynacache.common.placement.partitions import partition_of_key
 from dynacache.common.versioning.kernel import COLLECTION
@@ -10,6 +9,7 @@ from dynacache.common.versioning.layout import decode
 from dynacache.common.wire.messages import FORWARD, SET
 from dynacache.core.admission.pacing import DIRECT_CREDIT
 from dynacache.core.coordinator.transaction.missed_writes import content_of
+from dynacache.core.events import HTTP_ROUTING, NATIVE_ROUTING, Connected, Effects
 from dynacache.core.persistence.core import PersistentNode
 from dynacache.core.redis.pins import Pins
 from dynacache.types import Role, WriteCondition

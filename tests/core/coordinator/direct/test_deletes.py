@@ -5,11 +5,11 @@ from unittest.mock import patch
 import pytest
 
 from dynacache.common.versioning.layout import KIND_AT, TOMBSTONE
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire.messages import DELETE, DONE, ERROR, GET, INCREMENT, MISS, READ, SET, STAMP, WRITE_MANY
 from dynacache.config import Config, CoordinationConfig
 from dynacache.core.coordinator.direct.deletes import PlainDeletes
 from dynacache.core.storage.records import is_tombstone
+from dynacache.core.versioning.records import packed
 from dynacache.errors import Overloaded
 from dynacache.types import KeyChange
 from tests.core.coordinator.direct.rig import DirectCluster, is_taken, key_of, plain

@@ -6,15 +6,15 @@ from random import Random
 import attrs
 import pytest
 
-from dynacache.common.events import LoopLag
 from dynacache.common.namespaces.names import qualify
 from dynacache.common.placement.table import MemberState
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire.messages import CALL, COMMAND, DELETE, GET, INCREMENT, SET, WRITE_MANY
 from dynacache.core.coordinator.direct import promotion
 from dynacache.core.coordinator.direct.promotion import PendingFlight
 from dynacache.core.coordinator.write.quorum import Quorum
+from dynacache.core.events import LoopLag
 from dynacache.core.runtime.in_flight import Pending, Promotion
+from dynacache.core.versioning.records import packed
 from tests.core.coordinator.direct.rig import DirectCluster
 from tests.core.coordinator.ttl_requests import NUMBERS
 

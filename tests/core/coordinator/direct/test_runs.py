@@ -6,7 +6,6 @@ from random import Random
 import pytest
 
 from dynacache.common.namespaces.names import qualify, with_factor
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire import messages as wire
 from dynacache.common.wire.messages import COMMAND, DONE, ERROR, GET, SET, STAMP, WRITE_MANY
 from dynacache.common.wire.metadata import META_FILL_TOKEN
@@ -14,6 +13,7 @@ from dynacache.config import Config, PersistenceConfig
 from dynacache.core.coordinator.direct.runs import VALUE_LIMIT_BYTES
 from dynacache.core.persistence.core import WINDOW_S
 from dynacache.core.redis.pins import Pins
+from dynacache.core.versioning.records import packed
 from dynacache.errors import OutOfMemory
 from dynacache.types import KeyChange
 from tests.core.coordinator.direct.rig import POLICIES, DirectCluster, is_taken, key_of, plain

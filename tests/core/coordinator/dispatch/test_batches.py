@@ -8,7 +8,6 @@ import pytest
 from dynacache.common.datatypes.operations import OPERATIONS
 from dynacache.common.namespaces.names import qualify
 from dynacache.common.versioning.marks import make_mark, parse_mark
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire.messages import (
     BATCH,
     BATCH_LIMIT_COUNT,
@@ -33,6 +32,7 @@ from dynacache.common.wire.messages import (
 )
 from dynacache.common.wire.metadata import META_CONTEXT, META_SESSION_MARK
 from dynacache.config import Config, HintConfig, StorageSettings
+from dynacache.core.versioning.records import packed
 from dynacache.errors import InvalidRequest, LevelNotAvailable, NotEnoughReplicas, OutOfMemory, WrongType
 from dynacache.types import Level, WriteCondition
 from tests.fake_cluster import FakeCluster

@@ -6,7 +6,6 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from dynacache.common.events import Close
 from dynacache.common.wire.messages import (
     COMMAND,
     DELETE,
@@ -23,6 +22,7 @@ from dynacache.common.wire.messages import (
     VALUE,
     WRITE,
 )
+from dynacache.core.events import Close
 from dynacache.errors import ClockUnsafe, InvalidRequest, LevelNotAvailable, NotReady, UncertainError
 from dynacache.types import Level
 from tests.core.node.health.draining import drain

@@ -2,9 +2,9 @@
 
 import pytest
 
-from dynacache.common.events import Connected
 from dynacache.common.namespaces.names import qualify, user_key
 from dynacache.common.wire.messages import COMMAND, ERROR, GET, SET
+from dynacache.core.events import Connected
 from dynacache.core.redis.client import Caller
 from dynacache.core.redis.commands import lookup
 from dynacache.core.redis.pins import Pins

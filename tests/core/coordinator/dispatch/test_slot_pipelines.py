@@ -4,10 +4,10 @@ from random import Random
 
 import pytest
 
-from dynacache.common.events import Connected, Disconnected
 from dynacache.common.namespaces.names import qualify, user_key
 from dynacache.common.wire.messages import COMMAND, FORWARD, SET, SUBSCRIBE
 from dynacache.core.coordinator.dispatch import slot_order
+from dynacache.core.events import Connected, Disconnected
 from dynacache.core.redis.client import Client, Shared
 from dynacache.core.redis.session import Session
 from dynacache.types import KeyChange, Role

@@ -5,12 +5,12 @@ from typing import Any
 import pytest
 
 from dynacache.common.placement.partitions import fingerprint
-from dynacache.common.versioning.records.fill_tokens import make_fill_token
 from dynacache.common.wire.marker_names import FLUSH, PATTERN, TAG
 from dynacache.common.wire.messages import DELETE, DONE, ERROR, FLAG_METADATA, GET, INVALIDATE, MISS, SET, VALUE
 from dynacache.common.wire.metadata import META_CONTEXT, META_FILL_TOKEN, META_TAGS
 from dynacache.config import Config, CoordinationConfig, StorageSettings
 from dynacache.core.coordinator.local.fills import fill_token, may_fill, parse_fill
+from dynacache.core.versioning.records.fill_tokens import make_fill_token
 from dynacache.errors import InvalidContext, InvalidRequest
 from dynacache.types import Level, MissReason
 from tests.core.coordinator.local.fill_requests import fill, miss

@@ -3,9 +3,9 @@
 import pytest
 
 from dynacache.common.datatypes.operations import OPERATIONS
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire.marker_names import FLUSH
 from dynacache.common.wire.messages import CALL, RESULT, WRITE
+from dynacache.core.versioning.records import packed
 from dynacache.errors import NeedsWhole
 from dynacache.types import Level
 from tests.fake_cluster import FakeCluster

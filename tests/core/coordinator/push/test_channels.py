@@ -2,7 +2,6 @@
 
 import pytest
 
-from dynacache.common.events import Disconnected
 from dynacache.common.wire.channel_names import channel_of
 from dynacache.common.wire.messages import (
     DONE,
@@ -14,6 +13,7 @@ from dynacache.common.wire.messages import (
 )
 from dynacache.config import Config
 from dynacache.core.coordinator.push import channels
+from dynacache.core.events import Disconnected
 from dynacache.errors import InvalidRequest, Overloaded
 from tests.core.coordinator.push.listening import ask, drain, listen, publish
 from tests.fake_cluster import CLIENT, FakeCluster

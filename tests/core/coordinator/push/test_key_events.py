@@ -9,7 +9,6 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dynacache.common.datatypes.operations import OPERATIONS
-from dynacache.common.events import Disconnected
 from dynacache.common.wire.messages import (
     CALL,
     COMMAND,
@@ -36,6 +35,7 @@ from dynacache.core.coordinator.push.key_events import (
     Subscription,
 )
 from dynacache.core.coordinator.push.subscriptions import BATCH_LIMIT_COUNT, IDLE_LIMIT_S
+from dynacache.core.events import Disconnected
 from dynacache.errors import InvalidRequest, Overloaded
 from dynacache.types import KeyChange
 from tests.core.coordinator.push.watching import SWITCHED_ON, pending_events, watched

@@ -2,10 +2,10 @@
 
 import pytest
 
-from dynacache.common.security.grants import Grant, TokenRole
-from dynacache.common.security.rules import authorize
 from dynacache.common.wire.messages import LISTEN
 from dynacache.common.wire.requests import build
+from dynacache.core.security.grants import Grant, TokenRole
+from dynacache.core.security.rules import authorize
 from dynacache.errors import InvalidRequest, PermissionDenied
 from dynacache.types import KeyChange
 from tests.core.redis.local import Local

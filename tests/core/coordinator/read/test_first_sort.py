@@ -2,9 +2,9 @@
 
 import pytest
 
-from dynacache.common.datatypes.members import NotYet
-from dynacache.common.datatypes.sorted_views import SortedViews
 from dynacache.common.wire.messages import CALL, ERROR, RESULT
+from dynacache.core.datatypes.members import NotYet
+from dynacache.core.datatypes.sorted_views import SortedViews
 from dynacache.errors import error_from_code
 from dynacache.types import Level
 from tests.core.coordinator.transaction.collection_requests import KEY, NUMBERS, call

@@ -2,7 +2,6 @@
 
 import pytest
 
-from dynacache.common.versioning.records.packed import RAW, strip_local
 from dynacache.common.wire.messages import (
     DONE,
     FLAG_METADATA,
@@ -19,6 +18,7 @@ from dynacache.common.wire.messages import (
 from dynacache.common.wire.metadata import META_FILL_TOKEN
 from dynacache.common.wire.peers import BELOW_WATERMARK
 from dynacache.core.coordinator.read.keys_in_use import CHECKS_LIMIT, CHECKS_PER_S, SHORT_COOLDOWN_S
+from dynacache.core.versioning.records.packed import RAW, strip_local
 from dynacache.errors import InvalidRequest
 from dynacache.types import Level
 from tests.fake_cluster import FakeCluster

@@ -6,7 +6,6 @@ from dynacache.common.namespaces.names import qualify
 from dynacache.common.placement.partitions import partition_of_key
 from dynacache.common.versioning.kernel import RAW
 from dynacache.common.versioning.marks import make_mark
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire.cursors import pack_cursor
 from dynacache.common.wire.messages import (
     BATCH,
@@ -22,6 +21,7 @@ from dynacache.common.wire.messages import (
     TRANSACT,
 )
 from dynacache.core.node.health.lag import LagWatch
+from dynacache.core.versioning.records import packed
 from dynacache.types import Level
 from tests.core.coordinator.transaction.programs import A, B, C, call, teach
 from tests.fake_cluster import FakeCluster

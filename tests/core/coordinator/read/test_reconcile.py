@@ -1,7 +1,7 @@
 """Two owners merge a large collection without the third, and know when both hold the result."""
 
-from dynacache.common.versioning.records import packed
 from dynacache.core.coordinator.read.reconcile import Reconciler
+from dynacache.core.versioning.records import packed
 from tests.core.coordinator.transaction.programs import call
 from tests.fake_cluster import FakeCluster
 

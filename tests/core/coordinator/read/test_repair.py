@@ -4,11 +4,11 @@ import pytest
 
 from dynacache.common.datatypes.operations import OPERATIONS
 from dynacache.common.placement.table import MemberState
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire.messages import CALL, DELETE, GET, MISS, REPORT, WRITE
 from dynacache.common.wire.metadata import META_RECEIPT
 from dynacache.core.coordinator.read.repair import RepairGroup
 from dynacache.core.runtime.routes import Target
+from dynacache.core.versioning.records import packed
 from dynacache.types import Level, MissReason
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message

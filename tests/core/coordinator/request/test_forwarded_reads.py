@@ -2,10 +2,10 @@
 
 import pytest
 
-from dynacache.common.events import HTTP_ROUTING, NATIVE_ROUTING
 from dynacache.common.namespaces.names import qualify
 from dynacache.common.wire.messages import COMMAND, ERROR, GET
 from dynacache.core.coordinator.request.locality import is_elsewhere
+from dynacache.core.events import HTTP_ROUTING, NATIVE_ROUTING
 from tests.fake_cluster import CLIENT, FakeCluster
 
 NAMESPACES = {"single": {"replication_factor": 1}, "careful": {"default_read_level": "quorum"}}

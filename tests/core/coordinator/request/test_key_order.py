@@ -5,8 +5,8 @@ import random
 import msgpack
 import pytest
 
-from dynacache.common.events import Disconnected
 from dynacache.common.wire import messages as m
+from dynacache.core.events import Disconnected
 from dynacache.errors import Overloaded
 from dynacache.types import Level, WriteCondition
 from tests.fake_cluster import CLIENT, FakeCluster

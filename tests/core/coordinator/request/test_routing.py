@@ -2,9 +2,9 @@
 
 import pytest
 
-from dynacache.common.events import HTTP_ROUTING
 from dynacache.common.wire.messages import DONE, FLAG_METADATA, FLAG_NO_PAYLOAD, GET, VALUE
 from dynacache.common.wire.metadata import META_NODE_TIME_MS
+from dynacache.core.events import HTTP_ROUTING
 from dynacache.core.redis.pins import Pins
 from dynacache.types import Level
 from tests.fake_cluster import CLIENT, FakeCluster

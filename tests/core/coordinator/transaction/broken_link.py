@@ -2,7 +2,6 @@
 
 import itertools
 
-from dynacache.common.events import Disconnected
 from dynacache.common.placement.partitions import key_hash
 from dynacache.common.wire.messages import (
     CALL,
@@ -14,6 +13,7 @@ from dynacache.common.wire.messages import (
 )
 from dynacache.common.wire.metadata import META_EXPIRE_MS
 from dynacache.common.wire.requests import position
+from dynacache.core.events import Disconnected
 from dynacache.core.redis.programs import LANGUAGE
 from dynacache.types import Level
 from tests.core.coordinator.ttl_requests import KEY, increment

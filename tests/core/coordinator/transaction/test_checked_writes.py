@@ -2,7 +2,6 @@
 
 import pytest
 
-from dynacache.common.datatypes.reading import read
 from dynacache.common.versioning.kernel import SLIDING
 from dynacache.common.wire.messages import (
     BATCH,
@@ -20,6 +19,7 @@ from dynacache.common.wire.messages import (
 from dynacache.common.wire.peers import CHECK_TTL, Write
 from dynacache.core.coordinator.transaction.missed_writes import content_of
 from dynacache.core.coordinator.write.addition_checks import REPORTS_LIMIT_BYTES
+from dynacache.core.datatypes.reading import read
 from dynacache.core.node.redis_host import NodeHost
 from dynacache.errors import WrongType, error_from_code
 from dynacache.types import Level

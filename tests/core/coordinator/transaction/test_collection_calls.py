@@ -6,8 +6,6 @@ import msgpack
 import pytest
 
 from dynacache.common.namespaces.names import qualify
-from dynacache.common.versioning.collections.record import member_count
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire.messages import (
     BATCH,
     CALL,
@@ -31,6 +29,8 @@ from dynacache.common.wire.messages import (
 )
 from dynacache.common.wire.metadata import META_COLLECTION
 from dynacache.config import Config, CoordinationConfig
+from dynacache.core.versioning.collections.record import member_count
+from dynacache.core.versioning.records import packed
 from dynacache.errors import InvalidRequest, WrongType
 from dynacache.types import Level
 from tests.core.coordinator.transaction.collection_requests import KEY, NUMBERS, call, members

@@ -4,9 +4,9 @@ from contextlib import ExitStack
 
 import pytest
 
-from dynacache.common.events import Disconnected
 from dynacache.common.wire.messages import DELETE, DONE, ERROR, GET, MISS, SET, STAMP, VALUE
 from dynacache.common.wire.requests import build
+from dynacache.core.events import Disconnected
 from dynacache.errors import Overloaded
 from dynacache.types import Level
 from tests.fake_cluster import CLIENT, FakeCluster

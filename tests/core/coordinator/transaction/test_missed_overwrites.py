@@ -5,7 +5,7 @@ import random
 import msgpack
 import pytest
 
-from dynacache.client.encoding.members import encode_member
+from dynacache.common.encoding.members import encode_member
 from dynacache.common.wire.messages import BATCH, CALL, DELETE, ERROR, INCREMENT, PAYLOAD_RAW, SET
 from dynacache.core.coordinator.transaction.missed_writes import content_of
 from dynacache.errors import Unconfirmed, WrongType

@@ -2,8 +2,8 @@
 
 import pytest
 
-from dynacache.common.events import Disconnected
 from dynacache.common.wire.messages import CALL, DELETE, DONE, GET, MISS, PAYLOAD_RAW, SET, VALUE
+from dynacache.core.events import Disconnected
 from dynacache.types import Level
 from tests.core.coordinator.ttl_requests import KEY, KINDS, NUMBERS, add, has_old_content, increment, touch
 from tests.fake_cluster import FakeCluster

@@ -3,11 +3,8 @@
 import attrs
 import pytest
 
-from dynacache.common.events import Disconnected, RoutingPolicy
 from dynacache.common.namespaces.names import qualify
 from dynacache.common.placement.partitions import partition_of_key
-from dynacache.common.versioning.collections.record import member_count
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire.messages import (
     DELETE,
     DONE,
@@ -22,8 +19,11 @@ from dynacache.common.wire.messages import (
     WRITE,
 )
 from dynacache.config import Config
+from dynacache.core.events import Disconnected, RoutingPolicy
 from dynacache.core.redis.mapping import stored_element
 from dynacache.core.redis.programs import LANGUAGE
+from dynacache.core.versioning.collections.record import member_count
+from dynacache.core.versioning.records import packed
 from dynacache.errors import ConnectionLost, OutOfMemory, Overloaded
 from dynacache.types import Level
 from tests.core.coordinator.transaction.pending import answer, is_free, send

@@ -6,17 +6,17 @@ import attrs
 import pytest
 
 from dynacache.common.datatypes.arguments import ITEMS_LIMIT
-from dynacache.common.datatypes.removals import LOOKED_AT
-from dynacache.common.datatypes.sorted_views import SortedViews
-from dynacache.common.versioning.collections.cells import CELL_BYTES, listed
-from dynacache.common.versioning.collections.pages import PAGE_MEMBERS, unpack_page
-from dynacache.common.versioning.collections.record import decode_collection, encode_collection, member_count
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire.messages import BATCH, CALL, DONE, ERROR, RESULT
+from dynacache.core.datatypes.removals import LOOKED_AT
+from dynacache.core.datatypes.sorted_views import SortedViews
+from dynacache.core.versioning.collections.cells import CELL_BYTES, listed
+from dynacache.core.versioning.collections.pages import PAGE_MEMBERS, unpack_page
+from dynacache.core.versioning.collections.record import decode_collection, encode_collection, member_count
+from dynacache.core.versioning.records import packed
 from dynacache.errors import InvalidRequest, Overloaded, TransactionTooLarge, UncertainError, error_from_code
 from dynacache.types import Level
-from tests.common.datatypes.large import pages_taken_apart
 from tests.core.coordinator.transaction.collection_requests import KEY, NUMBERS, call
+from tests.core.datatypes.large import pages_taken_apart
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message
 

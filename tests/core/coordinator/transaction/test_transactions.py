@@ -5,9 +5,6 @@ from random import Random
 import pytest
 
 from dynacache.common.namespaces.names import qualify
-from dynacache.common.security.grants import Grant, TokenRole
-from dynacache.common.security.rules import authorize
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire.messages import (
     BATCH,
     COMMAND,
@@ -35,6 +32,9 @@ from dynacache.common.wire.messages import (
 )
 from dynacache.config import Config, StorageSettings
 from dynacache.core.coordinator.transaction.programs import REQUESTS_LIMIT, Interrupted
+from dynacache.core.security.grants import Grant, TokenRole
+from dynacache.core.security.rules import authorize
+from dynacache.core.versioning.records import packed
 from dynacache.errors import (
     CrossPartition,
     InvalidRequest,

@@ -5,8 +5,6 @@ import msgpack
 import pytest
 
 from dynacache.common.datatypes.operations import OPERATIONS
-from dynacache.common.versioning.collections.record import decode_collection
-from dynacache.common.versioning.records.context import make_context
 from dynacache.common.wire.messages import (
     BATCH,
     CALL,
@@ -32,6 +30,8 @@ from dynacache.common.wire.metadata import (
     META_UPDATED_MS,
 )
 from dynacache.config import Config, StorageSettings
+from dynacache.core.versioning.collections.record import decode_collection
+from dynacache.core.versioning.records.context import make_context
 from dynacache.errors import InvalidContext, NotEnoughReplicas, NotReady, WrongType
 from dynacache.types import Level, MissReason, WriteCondition
 from tests.fake_cluster import CLIENT, FakeCluster

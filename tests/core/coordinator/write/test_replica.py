@@ -5,13 +5,10 @@ from typing import Any
 import pytest
 
 from dynacache.common.datatypes.operations import OPERATIONS
-from dynacache.common.datatypes.reading import read
 from dynacache.common.namespaces.names import qualify
 from dynacache.common.placement.partitions import fingerprint
 from dynacache.common.versioning.actors import ActorIssuer
 from dynacache.common.versioning.layout import ENTRY_LIMIT, decode, encode_clock
-from dynacache.common.versioning.records import packed
-from dynacache.common.versioning.records.context import make_context, parse_context
 from dynacache.common.wire.messages import (
     BATCH,
     CALL,
@@ -28,6 +25,9 @@ from dynacache.common.wire.messages import (
     WRITE_ACK,
 )
 from dynacache.common.wire.peers import TAKEN_UNCOUNTED, WHOLE_GROUP
+from dynacache.core.datatypes.reading import read
+from dynacache.core.versioning.records import packed
+from dynacache.core.versioning.records.context import make_context, parse_context
 from dynacache.errors import ClockUnsafe, InvalidRequest
 from dynacache.types import Level, MissReason
 from tests.fake_cluster import FakeCluster
@@ -118,7 +118,7 @@ def test_a_replica_sends_the_shortest_correct_answer() -> None:
     cluster = FakeCluster(3)
     record = _record(cluster)
     digest = cluster.nodes["n2"].cluster.digest
-    from dynacache.common.versioning.records.packed import version_prefix
+    from dynacache.core.versioning.records.packed import version_prefix
 
     payload = [b"key", version_prefix(record), b"key", None, b"nothing", None]
     ((kind, _, _, answers),) = _deliver(cluster, [READ, 9, _clock(cluster), digest, 100, payload])

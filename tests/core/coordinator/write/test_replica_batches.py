@@ -2,12 +2,12 @@
 
 from unittest.mock import patch
 
-from dynacache.common.versioning.records.packed import same
 from dynacache.common.wire.messages import RESULT, TRANSACT
 from dynacache.core.coordinator.write.replica_batches import ReplicaBatch
 from dynacache.core.redis.programs import LANGUAGE
 from dynacache.core.runtime.jobs import run_at_once
 from dynacache.core.storage.changes import Cause
+from dynacache.core.versioning.records.packed import same
 from tests.fake_cluster import FakeCluster
 
 KEY = b"log"

@@ -3,12 +3,12 @@
 import pytest
 
 from dynacache.common.datatypes.operations import OPERATIONS
-from dynacache.common.events import Effects
 from dynacache.common.placement.partitions import key_hash
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire.messages import CALL, DELETE, DONE, ERROR, FLAG_RECEIPT, GET
 from dynacache.common.wire.metadata import META_RECEIPT
 from dynacache.core.coordinator.write.group import WriteGroup
+from dynacache.core.events import Effects
+from dynacache.core.versioning.records import packed
 from dynacache.errors import NotEnoughReplicas, OutOfMemory, TimedOut
 from dynacache.types import Level, WriteCondition
 from tests.fake_cluster import FakeCluster

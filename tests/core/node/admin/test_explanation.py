@@ -3,8 +3,8 @@
 import msgpack
 
 from dynacache.common.versioning.actors import ActorIssuer
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire.messages import CALL, DELETE, ERROR, GET, REPORT
+from dynacache.core.versioning.records import packed
 from dynacache.types import Level
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message

@@ -5,7 +5,6 @@ import gc
 import pytest
 
 from dynacache.common.namespaces.names import prefix
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire.marker_names import ALL_TAGS, PATTERN, TAG
 from dynacache.common.wire.messages import (
     CALL,
@@ -22,6 +21,7 @@ from dynacache.common.wire.metadata import META_FILL_TOKEN
 from dynacache.common.wire.peers import WHOLE_GROUP
 from dynacache.core.node.catalogue import marker_retirement
 from dynacache.core.node.catalogue.invalidate import PACED_PER_S
+from dynacache.core.versioning.records import packed
 from dynacache.errors import NotReady, Overloaded
 from dynacache.types import Level
 from tests.core.coordinator.transaction.collection_requests import NUMBERS

@@ -2,12 +2,12 @@
 
 import pytest
 
-from dynacache.common.metadata.catalogue import Catalogue
-from dynacache.common.metadata.marker_log import MarkerLog
-from dynacache.common.metadata.recent_markers import AUTHORS_LIMIT, is_covered
 from dynacache.common.wire.marker_names import TAG, marker_name
 from dynacache.common.wire.messages import DONE, GET, INVALIDATE, MISS, SET, VALUE
 from dynacache.common.wire.requests import build
+from dynacache.core.metadata.catalogue import Catalogue
+from dynacache.core.metadata.marker_log import MarkerLog
+from dynacache.core.metadata.recent_markers import AUTHORS_LIMIT, is_covered
 from dynacache.types import Level
 from tests.fake_cluster import FakeCluster
 

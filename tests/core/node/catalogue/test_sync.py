@@ -6,7 +6,6 @@ from typing import Any
 import pytest
 
 from dynacache.common.placement.table import MemberState
-from dynacache.common.versioning.records.packed import strip_local, write
 from dynacache.common.wire.messages import (
     CATALOGUE,
     CATALOGUE_PAGE,
@@ -19,6 +18,7 @@ from dynacache.common.wire.messages import (
 )
 from dynacache.common.wire.peers import Pull, unnumbered
 from dynacache.core.node.catalogue.sync import CatalogueSync
+from dynacache.core.versioning.records.packed import strip_local, write
 from dynacache.errors import ClockUnsafe, DynacacheError, InvalidRequest, TimedOut
 from dynacache.types import Level
 from tests.fake_cluster import CLIENT, FakeCluster
@@ -374,7 +374,7 @@ def test_a_transfer_page_is_requested_again_if_the_catalogue_pull_fails() -> Non
 
 def test_a_full_catalogue_counts_refused_entries_and_keeps_the_link(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = cluster_of(2)
-    monkeypatch.setattr("dynacache.common.metadata.catalogue.ENTRIES_LIMIT", 1)
+    monkeypatch.setattr("dynacache.core.metadata.catalogue.ENTRIES_LIMIT", 1)
     cluster.nodes["n1"].catalogue.merge(b"Na", 1, b"\x80")
     cluster.nodes["n1"].catalogue.merge(b"Nb", 1, b"\x80")
     cluster.nodes["n2"].catalogue.merge(b"Nc", 1, b"\x80")
@@ -388,7 +388,7 @@ def test_a_peer_without_room_for_a_change_does_not_count(monkeypatch: pytest.Mon
     cluster = cluster_of(2)
     for name in (b"Na", b"Nb"):
         cluster.nodes["n2"].catalogue.merge(name, 1, b"\x80")
-    monkeypatch.setattr("dynacache.common.metadata.catalogue.ENTRIES_LIMIT", 1)
+    monkeypatch.setattr("dynacache.core.metadata.catalogue.ENTRIES_LIMIT", 1)
     (error,) = change(cluster, "n1", b"Nc", level=Level.ALL, wait_s=2.0)
     assert isinstance(error, TimedOut)
 

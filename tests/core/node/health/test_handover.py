@@ -2,9 +2,9 @@
 
 import pytest
 
-from dynacache.common.events import HTTP_ROUTING
 from dynacache.common.versioning.kernel import RAW
 from dynacache.common.wire.messages import COMMAND, DONE, GET, INCREMENT, NUMBER, REPORT, SET
+from dynacache.core.events import HTTP_ROUTING
 from dynacache.core.node.health.handover import PAUSE_LIMIT_S
 from tests.fake_cluster import CLIENT, FakeCluster
 

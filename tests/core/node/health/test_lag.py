@@ -3,12 +3,12 @@
 import attrs
 import pytest
 
-from dynacache.common.events import Blocked
 from dynacache.common.namespaces.names import qualify
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire.messages import INCREMENT, PING
 from dynacache.config import Config
 from dynacache.core.coordinator.read.reconcile import Reconciler
+from dynacache.core.events import Blocked
+from dynacache.core.versioning.records import packed
 from dynacache.types import Level
 from tests.core.coordinator.transaction.programs import call
 from tests.fake_cluster import FakeCluster

@@ -6,9 +6,9 @@ from typing import Any
 import attrs
 import pytest
 
-from dynacache.common.events import MemoryMeasured, Note, TrimMemory
 from dynacache.config import Config, StorageSettings
 from dynacache.config.memory import MemoryConfig
+from dynacache.core.events import MemoryMeasured, Note, TrimMemory
 from dynacache.core.node.core import Node
 from dynacache.core.node.health.cleanup import DRAIN_S, EXPIRY_COUNT, EXPIRY_SLICE_S, PATIENCE_S, SLICE_S, CleanupPacer
 from dynacache.core.node.health.memory import STEP_BYTES, MemoryManager

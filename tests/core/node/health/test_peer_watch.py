@@ -4,8 +4,8 @@ from collections import Counter
 
 import pytest
 
-from dynacache.common.events import LoopLag
 from dynacache.common.wire.messages import CLOCK, DONE, ERROR, GET, INCREMENT, PING, SET
+from dynacache.core.events import LoopLag
 from dynacache.errors import TimedOut
 from dynacache.types import MEMBER_ISOLATED, MEMBER_SLOW, Level
 from tests.fake_cluster import FakeCluster

@@ -6,10 +6,10 @@ import pytest
 
 from dynacache.common.placement.table import MemberState
 from dynacache.common.versioning.actors import ActorIssuer
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire.messages import DELETE, DONE, ERROR, GET, MISS, VALUE
 from dynacache.common.wire.peers import Clocked
 from dynacache.core.node.health.quarantine import is_dated_after
+from dynacache.core.versioning.records import packed
 from dynacache.errors import ClockUnsafe
 from dynacache.types import Instant, Level
 from tests.fake_cluster import FakeCluster

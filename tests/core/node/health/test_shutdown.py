@@ -85,7 +85,7 @@ def test_a_stop_notifies_clients_and_may_follow_a_drain() -> None:
 
 
 def test_a_sliced_operation_finishes_before_the_process_exits(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("dynacache.common.datatypes.lists.TURN", 8)
+    monkeypatch.setattr("dynacache.core.datatypes.lists.TURN", 8)
     cluster = FakeCluster(3, repair=False, pinned=True)
     push, trim = [[CALL, b"key", NUMBERS[f"list.{name}"]] for name in ("push_right", "trim")]
     cluster.ask("n1", [*push, [[b"value"] * 800], Level.ALL])

@@ -2,10 +2,10 @@
 
 import attrs
 
-from dynacache.common.events import DatagramReceived, Note
 from dynacache.common.placement.placement import Placement
 from dynacache.common.placement.table import MemberTable
 from dynacache.common.wire.messages import GET, MISS, TABLE, TOPOLOGY
+from dynacache.core.events import DatagramReceived, Note
 from dynacache.types import Level
 from tests.common.placement.strategies import entry, table_of
 from tests.fake_cluster import FakeCluster

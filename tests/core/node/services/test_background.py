@@ -4,9 +4,9 @@ from collections.abc import Mapping
 
 import attrs
 
-from dynacache.common.events import ConnectionId, Message
 from dynacache.common.placement.placement import Placement
 from dynacache.common.wire.messages import PULL
+from dynacache.core.events import ConnectionId, Message
 from dynacache.core.repair.ports import Handler
 from tests.fake_cluster import FakeCluster
 

@@ -2,10 +2,10 @@
 
 import pytest
 
-from dynacache.common.events import Effects
 from dynacache.common.namespaces.names import qualify, with_factor
 from dynacache.common.wire.marker_names import FLUSH, marker_name
 from dynacache.common.wire.messages import DELETE, DONE, ERROR, GET, MISS, REPORTED, SCAN, SCANNED, VALUE
+from dynacache.core.events import Effects
 from dynacache.core.node.catalogue.acknowledgements import LevelCheck
 from dynacache.core.node.services import key_migration
 from dynacache.core.node.services.key_migration import KeyMigration

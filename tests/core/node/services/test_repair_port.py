@@ -4,10 +4,10 @@ from collections.abc import Mapping
 
 import attrs
 
-from dynacache.common.events import ConnectionId, Message
 from dynacache.common.placement.placement import Placement
 from dynacache.common.wire.messages import FENCE, FENCED
 from dynacache.common.wire.peers import Fence, unnumbered
+from dynacache.core.events import ConnectionId, Message
 from dynacache.core.node.services.repair_port import BUSY_PENDING_COUNT
 from dynacache.core.repair.ports import Handler, RepairPort
 from tests.fake_cluster import FakeCluster

@@ -7,7 +7,6 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from dynacache.common.placement.partitions import fingerprint
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire.messages import COMPARE, COMPARED, ENTRIES, RECORDS
 from dynacache.config.repair import RepairConfig
 from dynacache.config.storage import StorageSettings
@@ -16,6 +15,7 @@ from dynacache.core.repair.anti_entropy.differences import Entry
 from dynacache.core.repair.anti_entropy.session import NOT_NOW
 from dynacache.core.repair.anti_entropy.tree_nodes import Forest, unpack_numbers
 from dynacache.core.storage.merkle.listing import GHOST
+from dynacache.core.versioning.records import packed
 from tests.core.repair.anti_entropy.world import Owner, World, replace_method
 
 ROOMY = StorageSettings(limit_bytes=8 << 20)

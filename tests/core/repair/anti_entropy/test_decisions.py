@@ -3,13 +3,13 @@
 import attrs
 import pytest
 
-from dynacache.common.versioning.collections.write import Edit
 from dynacache.core.repair.anti_entropy.decisions import Decisions, Side
 from dynacache.core.repair.anti_entropy.differences import Entry
 from dynacache.core.repair.anti_entropy.session import Session
 from dynacache.core.storage.merkle.listing import GHOST, RESIDENT, TOMBSTONE
-from tests.common.versioning.builders import collect
+from dynacache.core.versioning.collections.write import Edit
 from tests.core.repair.anti_entropy.world import Owner, World, replace_method
+from tests.core.versioning.builders import collect
 
 PARTITION = 5
 

@@ -6,7 +6,6 @@ import attrs
 import pytest
 
 from dynacache.common.datatypes.operations import OPERATIONS
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire.marker_names import FLUSH
 from dynacache.common.wire.messages import (
     CALL,
@@ -27,6 +26,7 @@ from dynacache.config.hints import HintConfig
 from dynacache.config.repair import RepairConfig
 from dynacache.config.storage import StorageSettings
 from dynacache.core.node.catalogue.sync import CatalogueSync
+from dynacache.core.versioning.records import packed
 from dynacache.types import Level
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message

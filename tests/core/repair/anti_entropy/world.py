@@ -11,18 +11,18 @@ from typing import Any
 import attrs
 import msgpack
 
-from dynacache.common.events import Message
 from dynacache.common.placement.partitions import key_hash, partition_shift
 from dynacache.common.placement.placement import Placement
 from dynacache.common.placement.table import MemberEntry, MemberState, MemberTable
 from dynacache.common.versioning.actors import ActorIssuer
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire.peers import numbered
 from dynacache.config.repair import RepairConfig
 from dynacache.config.storage import StorageSettings
+from dynacache.core.events import Message
 from dynacache.core.repair.anti_entropy.core import AntiEntropy
 from dynacache.core.repair.ports import Waiter
 from dynacache.core.storage.engine import Engine
+from dynacache.core.versioning.records import packed
 from tests.messages import named
 
 START_MS = 1_700_000_000_000

@@ -2,9 +2,9 @@
 
 import pytest
 
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire.messages import DELETE, DONE, READ
 from dynacache.core.storage.changes import Cause
+from dynacache.core.versioning.records import packed
 from dynacache.types import Level
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message

@@ -1,10 +1,10 @@
 """An offered hint succeeds when a quorum of every owner set has stored it."""
 
 from dynacache.common.datatypes.operations import OPERATIONS
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire.messages import CALL, DONE, WRITE
 from dynacache.core.repair.hints.offer import Offer, OfferedHint, Result
 from dynacache.core.repair.hints.store import Hint
+from dynacache.core.versioning.records import packed
 from dynacache.types import Level
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message

@@ -5,10 +5,10 @@ import pytest
 
 from dynacache.common.datatypes.operations import OPERATIONS
 from dynacache.common.placement.table import MemberState
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire.messages import CALL, DONE, INVALIDATE, RESULT, WRITE
 from dynacache.config import Config, CoordinationConfig, HintConfig, StorageSettings
 from dynacache.core.repair.hints.store import HINT_OVERHEAD_BYTES
+from dynacache.core.versioning.records import packed
 from dynacache.types import Level
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message

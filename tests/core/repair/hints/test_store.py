@@ -7,21 +7,21 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from dynacache.common.datatypes import sets
-from dynacache.common.datatypes.collections import Terms, inspect, perform
-from dynacache.common.datatypes.counter import increment
-from dynacache.common.datatypes.members import Call
 from dynacache.common.datatypes.operations import SET
-from dynacache.common.datatypes.sorted_views import SortedViews
-from dynacache.common.versioning import invalidation_rules
 from dynacache.common.versioning.actors import ActorIssuer
-from dynacache.common.versioning.collections.record import decode_collection, encode_collection
 from dynacache.common.versioning.layout import decode
-from dynacache.common.versioning.records import packed
-from dynacache.common.versioning.records.invalidate import invalidate
-from dynacache.common.versioning.records.page_diff import gain
 from dynacache.config import HintConfig
+from dynacache.core.datatypes import sets
+from dynacache.core.datatypes.collections import Terms, inspect, perform
+from dynacache.core.datatypes.counter import increment
+from dynacache.core.datatypes.members import Call
+from dynacache.core.datatypes.sorted_views import SortedViews
 from dynacache.core.repair.hints.store import HINT_OVERHEAD_BYTES, HintStore, LostWrite
+from dynacache.core.versioning import invalidation_rules
+from dynacache.core.versioning.collections.record import decode_collection, encode_collection
+from dynacache.core.versioning.records import packed
+from dynacache.core.versioning.records.invalidate import invalidate
+from dynacache.core.versioning.records.page_diff import gain
 
 
 def _record(value: bytes, time: int = 1, issuer: ActorIssuer | None = None) -> bytes:

@@ -8,13 +8,13 @@ import pytest
 
 from dynacache.common.placement.partitions import key_hash
 from dynacache.common.placement.table import MemberState
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire.messages import PAGE
 from dynacache.config.transfer import TransferConfig
 from dynacache.core.repair.transfer.comparison import Comparison
 from dynacache.core.repair.transfer.messages import GHOST_BYTES, RECORD_COST_BYTES
 from dynacache.core.repair.transfer.share import transfer_share
 from dynacache.core.repair.transfer.warming import Ending
+from dynacache.core.versioning.records import packed
 from dynacache.errors import InvalidOption
 from tests.core.repair.transfer.world import (
     START_MS,

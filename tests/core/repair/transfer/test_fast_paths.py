@@ -10,7 +10,6 @@ from dynacache.common.namespaces.names import qualify
 from dynacache.common.placement.partitions import partition_of_key
 from dynacache.common.versioning.actors import ActorIssuer
 from dynacache.common.versioning.layout import RECORD_FLAGS_AT
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire.marker_names import FLUSH
 from dynacache.config import Config
 from dynacache.core.repair.transfer.messages import Outcome, Part
@@ -20,6 +19,7 @@ from dynacache.core.storage.merkle.contributions import DELETED
 from dynacache.core.storage.purges import Purge
 from dynacache.core.storage.refill import Refill
 from dynacache.core.storage.snapshot import pack_ghosts
+from dynacache.core.versioning.records import packed
 from tests.core.storage.builders import key_with_hash, tombstone, value
 from tests.fake_cluster import FakeCluster
 

@@ -4,10 +4,10 @@ import pytest
 
 from dynacache.common.placement.partitions import key_hash
 from dynacache.common.placement.table import MemberState
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire.messages import PULL
 from dynacache.core.repair.transfer import comparison
 from dynacache.core.repair.transfer.messages import read_pull
+from dynacache.core.versioning.records import packed
 from tests.core.repair.transfer.world import World, fill, table_of
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message

@@ -4,13 +4,13 @@ from typing import Any
 
 from dynacache.common.namespaces.names import qualify
 from dynacache.common.placement.table import MemberState
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire.messages import DONE
 from dynacache.core.repair.transfer.merge import Merger
 from dynacache.core.repair.transfer.messages import GHOST_BYTES, Outcome, Part
 from dynacache.core.repair.transfer.source import PartialTransfer
 from dynacache.core.storage.eviction.groups import GroupSettings
 from dynacache.core.storage.refill import Refill
+from dynacache.core.versioning.records import packed
 from dynacache.errors import InvalidRequest
 from tests.core.repair.transfer.world import FakeStore, Member, World, record_of, table_of
 from tests.fake_cluster import FakeCluster

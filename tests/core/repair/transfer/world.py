@@ -14,21 +14,21 @@ import msgpack
 from mmh3 import mmh3_x64_128_utupledigest
 from pyroaring import BitMap
 
-from dynacache.common.events import Message
 from dynacache.common.placement.partitions import key_hash, partition_shift
 from dynacache.common.placement.placement import Placement
 from dynacache.common.placement.table import MemberEntry, MemberState, MemberTable
 from dynacache.common.versioning.actors import ActorIssuer
-from dynacache.common.versioning.records import packed
 from dynacache.common.wire.messages import PULL
 from dynacache.common.wire.peers import numbered
 from dynacache.config.transfer import TransferConfig
+from dynacache.core.events import Message
 from dynacache.core.repair.ports import Waiter
 from dynacache.core.repair.transfer.core import Transfer
 from dynacache.core.repair.transfer.warming import Ending
 from dynacache.core.storage.changes import Hooks
 from dynacache.core.storage.engine import REFUSED
 from dynacache.core.storage.snapshot import pack_ghosts
+from dynacache.core.versioning.records import packed
 from dynacache.errors import OutOfMemory
 from tests.messages import named
 

@@ -8,10 +8,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dynacache.common.versioning.actors import ActorIssuer
-from dynacache.common.versioning.records import packed
 from dynacache.core.storage.changes import departures
 from dynacache.core.storage.engine import Engine
 from dynacache.core.storage.eviction.groups import GroupSettings
+from dynacache.core.versioning.records import packed
 from dynacache.types import KeyChange, MissReason
 from tests.core.storage.builders import START_MS, engine_of, key_of, tombstone, value
 from tests.core.storage.eviction.stores import POLICIES

@@ -18,9 +18,9 @@ from pathlib import Path
 import attrs
 
 from dynacache.common.versioning.actors import ActorIssuer
-from dynacache.common.versioning.records import packed
 from dynacache.config.storage import StorageSettings
 from dynacache.core.storage.engine import Engine
+from dynacache.core.versioning.records import packed
 
 PARTITIONS = 1024
 START_MS = 1_700_000_000_000

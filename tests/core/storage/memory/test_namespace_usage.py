@@ -5,10 +5,10 @@ import random
 import pytest
 
 from dynacache.common.versioning.actors import ActorIssuer
-from dynacache.common.versioning.records import packed
 from dynacache.core.storage.engine import Engine
 from dynacache.core.storage.memory import namespace_usage as module
 from dynacache.core.storage.memory.accounting import stored_bytes
+from dynacache.core.versioning.records import packed
 from dynacache.errors import OutOfMemory
 from tests.core.storage.builders import START_MS, engine_of, tombstone, value
 

@@ -5,7 +5,6 @@ from hypothesis import strategies as st
 
 from dynacache.common.placement import partitions
 from dynacache.common.versioning.actors import ActorIssuer
-from dynacache.common.versioning.records import packed
 from dynacache.core.storage.merkle.contributions import (
     CONTRIBUTION_MASK,
     DELETED,
@@ -18,6 +17,7 @@ from dynacache.core.storage.merkle.contributions import (
 )
 from dynacache.core.storage.primitives import digest, key_hash
 from dynacache.core.storage.records import is_tombstone
+from dynacache.core.versioning.records import packed
 from tests.core.storage.builders import START_MS, tombstone, value
 
 SEED = 0xDEADBEEF

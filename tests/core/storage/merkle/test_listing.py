@@ -2,9 +2,9 @@
 
 from pyroaring import BitMap
 
-from dynacache.common.versioning.records import packed
 from dynacache.core.storage.engine import Engine
 from dynacache.core.storage.merkle.listing import GHOST, NEAR_MS, REAPED, RESIDENT, TOMBSTONE, Listed, Listing
+from dynacache.core.versioning.records import packed
 from tests.core.storage.builders import START_MS, engine_of, key_of, tombstone, value
 
 GRACE_MS = 100_000

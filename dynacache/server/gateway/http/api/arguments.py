@@ -9,8 +9,8 @@ from urllib.parse import parse_qsl, unquote_to_bytes
 
 import attrs
 
-from dynacache.client.encoding.tags import pattern_bytes, tag_bytes
 from dynacache.client.options import level_of, ttl_ms_of
+from dynacache.client.tags import pattern_bytes, tag_bytes
 from dynacache.common.namespaces.names import check_name, qualify
 from dynacache.common.parsing import parse_bool, parse_duration
 from dynacache.common.versioning.attachments import TAGS_LIMIT

@@ -12,8 +12,8 @@ from typing import Any, Final, TypeVar
 
 import msgpack
 
-from dynacache.client.encoding.extensions import JSON
-from dynacache.client.encoding.values import DEPTH_LIMIT, SET, checked_size, encode_item
+from dynacache.common.encoding.extensions import JSON
+from dynacache.common.encoding.values import DEPTH_LIMIT, SET, checked_size, encode_item
 from dynacache.common.entropy import monotonic_now
 from dynacache.common.wire.messages import PAYLOAD_MSGPACK
 from dynacache.core.runtime.sorting import sorted_in_slices

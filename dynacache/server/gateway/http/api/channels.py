@@ -18,7 +18,7 @@ import trio
 
 from dynacache.client.channels import Listening, Message, listening
 from dynacache.client.io.asynchronous.subscription import AsyncSubscription
-from dynacache.client.watching import EventsLost, Interest
+from dynacache.common.interests import EventsLost, Interest
 from dynacache.errors import DynacacheError, Overloaded
 from dynacache.server.gateway.http.api.arguments import KEY, KEYS, KEYS_LIMIT, PATTERN, VALUE, list_of
 from dynacache.server.gateway.http.api.operations import Invocation, endpoint, success, success_schema

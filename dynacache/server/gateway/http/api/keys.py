@@ -10,13 +10,13 @@ import attrs
 
 from dynacache.client.bulk.multi_key import raise_failed
 from dynacache.client.calls import Call
-from dynacache.client.encoding.compression import original_size
 from dynacache.client.options import level_of
 from dynacache.client.results import Fetched, Written, read_expiry
+from dynacache.common.encoding.compression import original_size
 from dynacache.common.entropy import wall_ms_now
-from dynacache.common.events import Message
 from dynacache.common.wire.messages import FLAG_METADATA, PAYLOAD_COMPRESSED, VALUE_LIMIT_BYTES
 from dynacache.common.wire.requests import KEY_AT
+from dynacache.core.events import Message
 from dynacache.errors import (
     AuthenticationFailed,
     ConditionFailed,

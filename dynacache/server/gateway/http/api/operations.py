@@ -9,18 +9,18 @@ import attrs
 import trio
 
 from dynacache.client.calls import Call, chunks
-from dynacache.client.encoding.values import is_too_large
 from dynacache.client.requests import Requests
 from dynacache.client.retries import attempt_deadline_s, settle_all
 from dynacache.common.datatypes.listings import Listing
+from dynacache.common.encoding.values import is_too_large
 from dynacache.common.entropy import draw_random, monotonic_now, wall_ms_now
 from dynacache.common.namespaces.names import qualify
-from dynacache.common.security.rules import NO_KEYS, READ, Rule
 from dynacache.common.wire.busy import is_busy, is_removal
 from dynacache.common.wire.deadlines import without_margin_ms
 from dynacache.common.wire.limits import Limit, is_size_refusal, key_too_long, value_remedy
 from dynacache.common.wire.messages import ERROR, RESULT, USER_KEY_LIMIT_BYTES, VALUE_LIMIT_BYTES
 from dynacache.common.wire.requests import RESULT_AT
+from dynacache.core.security.rules import NO_KEYS, READ, Rule
 from dynacache.errors import DynacacheError, InvalidRequest
 from dynacache.server.gateway.http.api.arguments import COMMON, ENCODING, Field, key_in_url, read_arguments
 from dynacache.server.gateway.http.api.conditions import CONDITIONS, check_conditions

@@ -17,9 +17,9 @@ from typing import Any, Final
 import attrs
 import msgpack
 
-from dynacache.client.encoding.extensions import JSON
-from dynacache.client.encoding.values import FROZENSET, SET, TUPLE, decode_value
 from dynacache.common.datatypes.listings import Listing
+from dynacache.common.encoding.extensions import JSON
+from dynacache.common.encoding.values import FROZENSET, SET, TUPLE, decode_value
 from dynacache.common.wire.messages import PAYLOAD_COMPRESSED, PAYLOAD_MSGPACK, PAYLOAD_RAW
 from dynacache.errors import ProtocolError
 from dynacache.server.gateway.http.api.values import EXTENDED, TAGS, Opaque, Stored, is_plain, to_extended, to_json

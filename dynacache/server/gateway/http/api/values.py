@@ -22,10 +22,10 @@ from uuid import UUID
 import attrs
 import msgpack
 
-from dynacache.client.encoding.compression import decompress
-from dynacache.client.encoding.extensions import JSON
-from dynacache.client.encoding.values import DEPTH_LIMIT, checked_size, decode_value, encode_element, encode_value
 from dynacache.client.serializers import Codec
+from dynacache.common.encoding.compression import decompress
+from dynacache.common.encoding.extensions import JSON
+from dynacache.common.encoding.values import DEPTH_LIMIT, checked_size, decode_value, encode_element, encode_value
 from dynacache.common.wire.messages import PAYLOAD_COMPRESSED, PAYLOAD_MSGPACK
 from dynacache.errors import InvalidRequest, ProtocolError
 from dynacache.server.gateway.http.messages import BINARY

@@ -3,8 +3,8 @@
 from typing import Final
 
 from dynacache.common.namespaces.names import qualify
-from dynacache.common.security.rules import NO_KEYS, READ, Rule
 from dynacache.core.observability.explanation import COLUMNS, explain_key
+from dynacache.core.security.rules import NO_KEYS, READ, Rule
 from dynacache.server.gateway.http.api.arguments import COMMON, KEY, read_arguments
 from dynacache.server.gateway.http.api.operations import json_content, object_schema
 from dynacache.server.gateway.http.api.values import key_to_json

@@ -1,1 +1,0 @@
-"""Converts keys, values, collection members and tags to and from their stored bytes."""

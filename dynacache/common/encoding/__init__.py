@@ -1,0 +1,1 @@
+"""Converts keys, values and collection members to and from their stored bytes."""

@@ -1,1 +1,0 @@
-"""Tokens, the rules that authorize requests, and TLS."""

@@ -1,0 +1,1 @@
+"""Tokens, and the rules that authorize requests."""
