@@ -16,13 +16,12 @@ from dynacache.client.watching import (
     RETRY_LONGEST_S,
     SPARE_ATTEMPTS,
     Conversations,
-    EventsLost,
     History,
-    Interest,
     patience_s,
     resubscribe_pause_s,
 )
 from dynacache.common.encoding.values import Key
+from dynacache.common.interests import EventsLost, Interest
 from dynacache.errors import DynacacheError
 
 ItemT = TypeVar("ItemT")

@@ -169,7 +169,6 @@ class Node(NodeParts):
                 else:
                     self._serve_client(connection, messages)
             except Exception as error:
-                self.key_order.origin = None
                 turn.report_bug(error)
                 effects.others.append(Close(connection, "an internal error"))
         turn.received = ()

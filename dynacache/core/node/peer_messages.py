@@ -232,7 +232,7 @@ class PeerMessages:
                 return
             if self.pacer is not None:
                 requests = self.pacer.hold_forwarded(connection, requests, hops, clock)
-            self.dispatcher.serve_from(origin, -connection, requests, hops)  # a negative id: forwarded
+            self.dispatcher.serve(-connection, requests, hops, origin)  # a negative id: forwarded
             self.dispatcher.send_additions()
 
     def _refuse_late(self, connection: ConnectionId, requests: list[Message]) -> None:

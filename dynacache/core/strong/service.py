@@ -36,6 +36,7 @@ from dynacache.core.coordinator.request.forward import Forwarder
 from dynacache.core.coordinator.request.key_order import FORWARDED, PROPOSED, KeyOrder
 from dynacache.core.coordinator.request.parse import OPERATION_ID_LIMIT_BYTES, TTL_LIMIT_MS, Request, parse
 from dynacache.core.coordinator.request.routing import Router
+from dynacache.core.coordinator.request.ticket import Ticket
 from dynacache.core.coordinator.transaction.programs import Program, Programs
 from dynacache.core.events import ConnectionId, Message
 from dynacache.core.strong.acceptor import KEY_AT, LOCK_FORM, PAGE_COUNT
@@ -67,29 +68,25 @@ class Service:
     key_order: KeyOrder
     programs: Programs
 
-    def serve(
-        self,
-        connection: ConnectionId,
-        message: Message,
-        hops: int,
-        follows: bool,
-        namespace: NamespaceSettings,
-        parsed: Request | None,
-    ) -> None:
-        """Serve a request on one key. ``follows``: the previous one on its key was forwarded, so this one is too."""
+    def serve(self, ticket: Ticket, namespace: NamespaceSettings) -> None:
+        """Serve a request on one key."""
+        connection = ticket.connection
+        message = ticket.message
         program = self._program(message) if message[0] == TRANSACT else None
         if program is None:
-            request = _supported(parsed) if parsed else self._parse(message)
+            request = self._parse(message)
         else:  # it is routed like a write of its key
             request = self._parse((DELETE, message[1], program.keys[0], 0, program.timeout_ms))
         key = request.key
         is_read = message[0] == GET
         partition = partition_of_key(key, self.group.cluster.partition_shift)
         is_retry = not is_read and bool(request.flags & FLAG_RETRY)
-        is_elsewhere = follows or self.router.forwards_proposal(partition, hops, is_retry=is_retry)
+        is_elsewhere = ticket.follows_forwarded or self.router.forwards_proposal(
+            partition, ticket.hops, is_retry=is_retry
+        )
         if is_elsewhere and not self.key_order.is_proposing(connection, key):
             slow_ms = self.settings.replica_timeout_ms // 2 if is_read else None
-            forwarded = self.forwarder.forward(connection, message, request.timeout_ms, hops, slow_ms)
+            forwarded = self.forwarder.forward(ticket, message, request.timeout_ms, slow_ms)
             self.key_order.begin(connection, request.rid, (key,), FORWARDED, forwarded.is_read)
             return
         self.key_order.begin(connection, request.rid, (key,), PROPOSED)
@@ -99,12 +96,13 @@ class Service:
             operation = KeyOperation(self.group, connection, request.rid, request, namespace)
         else:
             operation = ProgramOperation(self.group, connection, request.rid, program, namespace, self._parse)
-        left_ms = self._left_ms(message, request.timeout_ms)
+        left_ms = self._left_ms(ticket, request.timeout_ms)
         self.proposer.submit(pack_cursor(partition, key), operation, is_read, left_ms)
 
-    def _left_ms(self, message: Message, timeout_ms: int) -> float:
+    def _left_ms(self, ticket: Ticket, timeout_ms: int) -> float:
         """Return the part of a timeout that lies before the request's deadline."""
-        return min(timeout_ms, (self.forwarder.lateness.deadline_s(message) - self.group.turn.now_s) * 1000)
+        deadline_s = self.forwarder.lateness.deadline_s(ticket.message, ticket.origin)
+        return min(timeout_ms, (deadline_s - self.group.turn.now_s) * 1000)
 
     def _parse(self, message: Message) -> Request:
         kind = message[0]
@@ -120,16 +118,20 @@ class Service:
             raise CrossPartition(ONE_KEY)
         return program
 
-    def lock(self, connection: ConnectionId, message: Message, hops: int) -> None:
+    def lock(self, ticket: Ticket) -> None:
         """Serve ``LOCK``. A lease lasts longer by the allowed clock skew, so that it never ends early."""
         settings = self.settings
-        key, owner, ttl_ms, timeout_ms, is_renewal, only_asks = _lock_fields(message, settings.longest_timeout_ms)
+        key, owner, ttl_ms, timeout_ms, is_renewal, only_asks = _lock_fields(
+            ticket.message, settings.longest_timeout_ms
+        )
         timeout_ms = timeout_ms or settings.write_timeout_ms
         partition = partition_of_key(key, self.group.cluster.partition_shift)
         self.group.wake()
         lease_ms = ttl_ms and ttl_ms + settings.max_clock_skew_ms
-        operation = LockOperation(self.group, connection, message[1], owner, lease_ms, is_renewal, only_asks)
-        left_ms = self._left_ms(message, timeout_ms)
+        operation = LockOperation(
+            self.group, ticket.connection, ticket.message[1], owner, lease_ms, is_renewal, only_asks
+        )
+        left_ms = self._left_ms(ticket, timeout_ms)
         self.proposer.submit(LOCK_FORM + pack_cursor(partition, key)[1:], operation, False, left_ms)
 
     def scan(self, connection: ConnectionId, message: Message) -> None:

@@ -170,7 +170,7 @@ def history_of_forwards(seed):
     """Return the replies to pipelines of additions, and how many requests were forwarded without being parsed."""
     cluster, random, seen = FakeCluster(3 + seed % 2), Random(seed), []
     keys = [b"k%d" % number for number in range(20)] + [b"", qualify("web", b"k"), b"x" * (USER_KEY_LIMIT_BYTES + 1)]
-    with patch.object(Forwarder, "send_to", autospec=True, side_effect=Forwarder.send_to) as follow:
+    with patch.object(Forwarder, "send_after", autospec=True, side_effect=Forwarder.send_after) as follow:
         for _ in range(16):
             level, messages = random.choice([0, 0, 1, 3]), []
             for key in random.choices(keys, k=20):

@@ -236,8 +236,8 @@ def _never(original: Callable[..., bool]) -> Callable[..., bool]:
 
 
 def _at_one(original: Callable[..., None]) -> Callable[..., None]:
-    def read(self: CollectionReader, connection: Any, request: Any, partition: int, route: Any) -> None:
-        original(self, connection, attrs.evolve(request, level=Level.ONE), partition, route)
+    def read(self: CollectionReader, ticket: Any, request: Any, partition: int, route: Any) -> None:
+        original(self, ticket, attrs.evolve(request, level=Level.ONE), partition, route)
 
     return read
 

@@ -38,7 +38,7 @@ def _uncounted(original: Callable[..., Batch]) -> Callable[..., Batch]:
 
 
 def _noted_only(original: Callable[..., None]) -> Callable[..., None]:
-    return lambda self, connection, message, hops: self.turn.effects.send(connection, (DONE, message[1], True))
+    return lambda self, ticket: self.turn.effects.send(ticket.connection, (DONE, ticket.message[1], True))
 
 
 def _endless(original: Callable[..., None]) -> Callable[..., None]:

@@ -22,13 +22,9 @@ from dynacache.client.io.asynchronous.session import AsyncSession
 from dynacache.client.io.subscription import BaseSubscription, feed_near_cache
 from dynacache.client.near import NearStore
 from dynacache.client.settings import Settings
-from dynacache.client.watching import (
-    FAREWELL_S,
-    Conversation,
-    EventsLost,
-    rediscovery,
-)
+from dynacache.client.watching import FAREWELL_S, Conversation, rediscovery
 from dynacache.common.entropy import wall_ms_now
+from dynacache.common.interests import EventsLost
 from dynacache.errors import DynacacheError
 
 ItemT = TypeVar("ItemT")

@@ -26,14 +26,9 @@ from dynacache.client.results import error_of
 from dynacache.client.settings import Settings
 from dynacache.client.shortcuts import Shortcuts
 from dynacache.client.steps import Steps
-from dynacache.client.watching import (
-    FAREWELL_S,
-    LOOK_S,
-    Conversation,
-    EventsLost,
-    rediscovery,
-)
+from dynacache.client.watching import FAREWELL_S, LOOK_S, Conversation, rediscovery
 from dynacache.common.entropy import wall_ms_now
+from dynacache.common.interests import EventsLost
 from dynacache.errors import DynacacheError, InvalidRequest, UnavailableError
 
 ItemT = TypeVar("ItemT")

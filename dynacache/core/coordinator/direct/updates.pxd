@@ -17,7 +17,7 @@ cdef class Updates:
     cdef list take(self, connection, list messages, hops, origin, covers, relay)
     cdef bint _begin_transaction(self, RoutedUpdate update, origin) except -1
     @cython.locals(update=RoutedUpdate)
-    cpdef bint serve(self, connection, message, hops, set crowded) except -1
+    cpdef bint serve(self, connection, message, hops, origin, set crowded) except -1
     @cython.locals(update=RoutedUpdate)
     cdef RoutedUpdate locate(self, connection, message, hops)
     @cython.locals(plan=UpdatePlan)

@@ -29,6 +29,7 @@ from dynacache.core.coordinator.direct.additions import (
 from dynacache.core.coordinator.direct.runs import VALUE_LIMIT_BYTES
 from dynacache.core.coordinator.dispatch.fast_path import PLANS_LIMIT, FastPath
 from dynacache.core.coordinator.request.origin import Origin
+from dynacache.core.coordinator.request.ticket import Ticket
 from dynacache.core.coordinator.transaction.coalescing import Coalescer
 from dynacache.core.datatypes.additions import ADDING
 from dynacache.core.events import ConnectionId
@@ -111,7 +112,9 @@ class Updates:
         self.has_begun = True
         return True
 
-    def serve(self, connection: ConnectionId, message: Any, hops: int, crowded: set[bytes]) -> bool:
+    def serve(
+        self, connection: ConnectionId, message: Any, hops: int, origin: Origin | None, crowded: set[bytes]
+    ) -> bool:
         """Serve an increment or a call in a turn and return True, or do nothing. Raises ``InvalidRequest``."""
         update = self.locate(connection, message, hops)
         if update is None:
@@ -119,13 +122,15 @@ class Updates:
         if not update.route.leads:
             goes_to_first_owner = not hops and update.plan.is_direct and self._forwarder.first_owner(update.route)
             if goes_to_first_owner:
-                self._fast_path.forward(connection, message, update.key, update.plan.request.timeout_ms, hops)
+                self._fast_path.forward(
+                    Ticket(connection, message, hops, origin), update.key, update.plan.request.timeout_ms
+                )
             return bool(goes_to_first_owner)
         may_add = self._turn.received and message[KEY_AT] not in crowded  # later, nothing would send it
-        if not (may_add and self._additions.take(update, self._key_order.origin)):
+        if not (may_add and self._additions.take(update, origin)):
             request = update.request()
             self._turn.counters.writes += 1
-            self._coalescer.start(connection, message, request, update.partition)
+            self._coalescer.start(Ticket(connection, message, hops, origin), request, update.partition)
         return True
 
     def locate(self, connection: ConnectionId, message: Any, hops: int) -> RoutedUpdate | None:

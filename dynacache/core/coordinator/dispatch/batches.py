@@ -31,18 +31,19 @@ from dynacache.core.coordinator.request.key_order import FORWARDED, WRITING
 from dynacache.core.coordinator.request.namespaces import RequestParser
 from dynacache.core.coordinator.request.parse import NO_STRONG_LEVEL, Request
 from dynacache.core.coordinator.request.routing import Router
+from dynacache.core.coordinator.request.ticket import Ticket
 from dynacache.core.coordinator.transaction.batches import Batch, cross_partition_text
 from dynacache.core.coordinator.transaction.contention import Contending
 from dynacache.core.coordinator.transaction.context import TransactionContext
 from dynacache.core.coordinator.transaction.programs import Programs
 from dynacache.core.coordinator.transaction.reads import is_read
 from dynacache.core.coordinator.transaction.sliced import Sliced
-from dynacache.core.events import ConnectionId, Message
+from dynacache.core.events import Message
 from dynacache.core.metadata.namespaces import Namespaces
 from dynacache.errors import CrossPartition, InvalidRequest, LevelNotAvailable
 from dynacache.types import Level
 
-StrongHandler = Callable[[ConnectionId, Message, int, bool, NamespaceSettings, Request | None], None]
+StrongHandler = Callable[[Ticket, NamespaceSettings], None]
 """Serves a request in a strong namespace (``strong.service``)."""
 
 _RID: Final = 0
@@ -62,18 +63,19 @@ class Batcher:
     parser: RequestParser
     strong: StrongHandler
 
-    def serve(self, connection: ConnectionId, message: Message, hops: int, follows: bool) -> None:
-        """Begin a transaction or forward it; always forward one that ``follows`` a forwarded request. Raises
-        ``DynacacheError`` with nothing changed."""
-        if message[0] == BATCH:
-            self._serve_batch(connection, message, hops, follows)
+    def serve(self, ticket: Ticket) -> None:
+        """Begin a transaction or forward it. Raises ``DynacacheError`` with nothing changed."""
+        if ticket.message[0] == BATCH:
+            self._serve_batch(ticket)
         else:
-            self._serve_program(connection, message, hops, follows)
+            self._serve_program(ticket)
 
-    def _serve_batch(self, connection: ConnectionId, message: Message, hops: int, follows: bool) -> None:
+    def _serve_batch(self, ticket: Ticket) -> None:
+        connection = ticket.connection
+        message = ticket.message
         context = self.context
         rid, items, level, own_timeout_ms, seen = _fields(message)
-        requests = [self._parse_item((kind, _RID, *fields), hops) for kind, *fields in items]
+        requests = [self._parse_item((kind, _RID, *fields), ticket.hops) for kind, *fields in items]
         level, timeout_ms = self._checked_options(level or max(request.level for request in requests), own_timeout_ms)
         for each in requests:
             each.level = level
@@ -81,11 +83,9 @@ class Batcher:
             each.seen = seen if each.operation in ACCUMULATING else None
         keys = [request.key for request in requests]
         partition = self._partition(keys, InvalidRequest)
-        if follows or self.router.forwards_transaction(partition, hops):
+        if ticket.follows_forwarded or self.router.forwards_transaction(partition, ticket.hops):
             placed = [(kind, key, *options) for (kind, _, *options), key in zip(items, keys, strict=True)]
-            forwarded = self.forwarder.forward(
-                connection, (BATCH, rid, placed, level, own_timeout_ms, seen), timeout_ms, hops
-            )
+            forwarded = self.forwarder.forward(ticket, (BATCH, rid, placed, level, own_timeout_ms, seen), timeout_ms)
             context.key_order.begin(connection, rid, keys_of(message), FORWARDED, forwarded.is_read)
             return
         context.key_order.begin(connection, rid, keys_of(message), WRITING)
@@ -93,22 +93,24 @@ class Batcher:
             follow(context.turn, seen)
         context.turn.counters.writes += len(requests) - sum(map(is_read, requests))
         batch = Batch(context, connection, rid, partition, requests, seen is not None)
-        batch.deadline_s = self.forwarder.lateness.deadline_s(message)
-        batch.run()
+        batch.deadline_s = self.forwarder.lateness.deadline_s(message, ticket.origin)
+        batch.run_for(ticket)
 
-    def _serve_program(self, connection: ConnectionId, message: Message, hops: int, follows: bool) -> None:
+    def _serve_program(self, ticket: Ticket) -> None:
+        connection = ticket.connection
+        message = ticket.message
         context = self.context
         rid = message[RID_AT]
         program = self.programs.parse(message, self.settings.longest_timeout_ms)
         namespaces = [self.namespaces.of(key) for key in program.keys]
         if strong := [each for each in namespaces if each.is_strong]:
-            self.strong(connection, message, hops, follows, strong[0], None)
+            self.strong(ticket, strong[0])
             return
-        program.keys = [self.parser.parse((GET, _RID, key), hops).key for key in program.keys]
+        program.keys = [self.parser.parse((GET, _RID, key), ticket.hops).key for key in program.keys]
         partition = self._partition(program.keys, CrossPartition)
         level = program.level or max(each.write_level or self.settings.default_write_level for each in namespaces)
         program.level, program.timeout_ms = self._checked_options(level, program.timeout_ms)
-        if follows or self.router.forwards_transaction(partition, hops):
+        if ticket.follows_forwarded or self.router.forwards_transaction(partition, ticket.hops):
             placed = build(
                 TRANSACT,
                 keys=program.keys,
@@ -122,18 +124,18 @@ class Batcher:
             placed[RID_AT] = rid
             if program.wants_states:
                 add_flag(placed, FLAG_STATES)
-            forwarded = self.forwarder.forward(connection, placed, program.timeout_ms, hops)
+            forwarded = self.forwarder.forward(ticket, placed, program.timeout_ms)
             context.key_order.begin(connection, rid, keys_of(message), FORWARDED, forwarded.is_read)
             return
-        parse_step = partial(self._parse_step, is_relayed=hops > 1)
+        parse_step = partial(self._parse_step, is_relayed=ticket.hops > 1)
         if program.is_sliced:  # it takes no lane, because a peer's connection carries the reads of all its clients
             Sliced(context, connection, rid, partition, program, parse_step).run()
             return
         context.key_order.begin(connection, rid, keys_of(message), WRITING)
         contending = Contending(context, connection, rid, partition, program, parse_step, self.forwarder)
-        contending.deadline_s = self.forwarder.lateness.deadline_s(message)
+        contending.deadline_s = self.forwarder.lateness.deadline_s(message, ticket.origin)
         contending.is_patient = not field_of(message, "timeout_ms")
-        contending.run()
+        contending.run_for(ticket)
 
     def _parse_item(self, message: Message, hops: int) -> Request:
         """Parse one request of a batch."""

@@ -1,8 +1,8 @@
 """The entry point of every client request, whether it comes from a client or is forwarded by a peer.
 
 A request first waits for earlier ones on its key (``request.key_order``). A plain get or set then takes the
-`FastPath`, and most updates take ``direct.updates``. Any other request is checked, parsed, routed and run: see
-`Dispatcher._serve_general`.
+`FastPath`, and most updates take ``direct.updates``. Any other request gets a `Ticket`, and is checked, parsed,
+routed and run: see `Dispatcher._serve_general`.
 
 Every message gets exactly one reply. A malformed one gets an error, or closes the connection if it has no request
 id. An exception that is a bug is logged, and answered as an unknown outcome.
@@ -70,6 +70,7 @@ from dynacache.core.coordinator.request.parse import (
     Request,
 )
 from dynacache.core.coordinator.request.routing import Router
+from dynacache.core.coordinator.request.ticket import Ticket
 from dynacache.core.coordinator.transaction.coalescing import Coalescer
 from dynacache.core.coordinator.transaction.following_reads import FollowingRead
 from dynacache.core.coordinator.transaction.updater import Updater
@@ -82,8 +83,8 @@ from dynacache.core.runtime.turn import Turn
 from dynacache.core.versioning.records.context import Context, parse_context
 from dynacache.errors import ClockUnsafe, InvalidRequest, NotReady, error_from_code
 
-Handler = Callable[[ConnectionId, Message, int], None]
-"""Serves one kind of request, given the connection, the message and how often it was forwarded."""
+Handler = Callable[[Ticket], None]
+"""Serves one kind of request."""
 
 _PLAIN: Final = frozenset({GET, SET})
 _LEAST_FIELDS: Final = {
@@ -116,7 +117,7 @@ class Dispatcher:
     strong: StrongHandler
     is_from_listener: Callable[[Message], bool]
     """Recognizes the requests of subscribers that are served even while other requests are refused."""
-    serve_update: Callable[[ConnectionId, Message, int, set[bytes]], bool] = attrs.field(init=False)
+    serve_update: Callable[[ConnectionId, Message, int, Origin | None, set[bytes]], bool] = attrs.field(init=False)
     """Offers an increment or a call to ``direct.updates``, and returns whether it was served."""
     crowded_keys: Callable[[list[Message]], set[bytes]] = attrs.field(init=False)
     """Returns the keys of an input whose updates cannot be plain additions."""
@@ -159,8 +160,10 @@ class Dispatcher:
         many = ManyWriter(self.writer.in_flight, self.key_order, self.serve)
         self.handlers = {**self.handlers, WRITE_MANY: many.serve}
 
-    def serve(self, connection: ConnectionId, messages: list[Message], hops: int = 0) -> None:
-        """Serve a batch of requests from one connection. They have been forwarded ``hops`` times."""
+    def serve(
+        self, connection: ConnectionId, messages: list[Message], hops: int = 0, origin: Origin | None = None
+    ) -> None:
+        """Serve a batch from one connection. It has been forwarded ``hops`` times, and ``origin`` dates it."""
         turn = self.turn
         state = turn.state
         lanes = self.key_order.lanes
@@ -170,7 +173,6 @@ class Dispatcher:
         key_locks = self.local.key_locks
         has_fast_path = state.serves and not key_locks.is_active
         sets = self.key_order.sets
-        outer_origin = self.key_order.origin
         crowded: set[bytes] | None = None
         for at, message in enumerate(messages):
             kind = message[0]
@@ -179,72 +181,54 @@ class Dispatcher:
             try:
                 if kind == GET:
                     counters.reads += 1
-                    if connection in lanes and self._waits(connection, message, hops):
+                    if connection in lanes and self._waits(connection, message, hops, origin):
                         continue
                     if has_fast_path and fast_path.get(connection, message, hops):
                         continue
                 elif kind == SET:
                     counters.writes += 1
-                    if connection in lanes and self._waits(connection, message, hops):
+                    if connection in lanes and self._waits(connection, message, hops, origin):
                         continue
-                    if has_fast_path and fast_path.set(connection, message, hops):
+                    if has_fast_path and fast_path.set(connection, message, hops, origin):
                         continue
                     if connection in sets:
                         self.key_order.await_sets(connection)
-                        if self._waits(connection, message, hops):
+                        if self._waits(connection, message, hops, origin):
                             continue
                 elif kind == STAMP:
-                    origin = self.key_order.origin = self.lateness.read_stamp(connection, message)
+                    origin = self.lateness.read_stamp(connection, message)
                     if turn.now_s - origin.sent_s > AGE_SLACK_S:
                         for run_origin, run in self.lateness.refuse_late(connection, origin, messages[at + 1 :]):
-                            self.serve_from(run_origin, connection, run, hops)
+                            self.serve(connection, run, hops, run_origin)
                         break
                     continue
                 else:
                     if kind in ACCUMULATING and has_fast_path:
                         crowded = self.crowded_keys(messages) if crowded is None else crowded
-                        if self.serve_update(connection, message, hops, crowded):
+                        if self.serve_update(connection, message, hops, origin, crowded):
                             continue
                     may_wait = connection in lanes or (gathered and kind in ACCUMULATING)
-                    if may_wait and self._waits(connection, message, hops):
+                    if may_wait and self._waits(connection, message, hops, origin):
                         continue
-                if key_locks.is_active and len(message) > KEY_AT and self._queue(connection, message, hops):
+                ticket = Ticket(connection, message, hops, origin)
+                if key_locks.is_active and len(message) > KEY_AT and self._queue(ticket):
                     continue
-                self._serve_general(connection, message, hops)
+                self._serve_general(ticket)
             except Exception as error:
                 turn.fail_after(error, connection, message[RID_AT], kind=str(kind))
             has_fast_path = state.serves and not key_locks.is_active
-        self.key_order.origin = outer_origin
 
-    def serve_from(self, origin: Origin, connection: ConnectionId, messages: list[Message], hops: int) -> None:
-        """Serve requests whose deadlines follow from ``origin``."""
-        self.key_order.origin = origin
-        try:
-            self.serve(connection, messages, hops)
-        finally:
-            self.key_order.origin = None
-
-    def follow_forwarded(self, connection: ConnectionId, message: Message, hops: int) -> None:
-        """Forward a write behind one of this turn, even if this node could serve it. Raises ``DynacacheError``."""
-        if message[0] == SET:
+    def serve_follower(self, ticket: Ticket) -> None:
+        """Serve a write behind one that was forwarded or waits for votes. Raises ``DynacacheError``."""
+        if ticket.message[0] == SET:
             self.turn.counters.writes += 1
-        self._serve_general(connection, message, hops, follows=True)
+        self._serve_general(ticket)
 
-    def follow_proposed(self, connection: ConnectionId, message: Message, hops: int, earlier: list[object]) -> None:
-        """Start a write as the follower of transactions that wait for votes. Raises ``DynacacheError``."""
-        if message[0] == SET:
-            self.turn.counters.writes += 1
-        self.key_order.predecessors = earlier
-        try:
-            self._serve_general(connection, message, hops)
-        finally:
-            self.key_order.predecessors = ()
-
-    def _waits(self, connection: ConnectionId, message: Message, hops: int) -> bool:
+    def _waits(self, connection: ConnectionId, message: Message, hops: int, origin: Origin | None) -> bool:
         """Join a request to earlier ones on its key, or queue it behind them. Return False if it may run now."""
         if len(message) < 3 or type(message[RID_AT]) is not int:
             return False
-        if self.coalescer.gathered and self.coalescer.offer(connection, message, hops):
+        if self.coalescer.gathered and self.coalescer.offer(connection, message, hops, origin):
             return True
         lanes = self.key_order.lanes.get(connection)
         if lanes is None:
@@ -252,21 +236,21 @@ class Dispatcher:
         key = message[KEY_AT]
         if message[0] in KEYED and type(key) is bytes and key not in lanes:
             return False
-        return self._queue(connection, message, hops)
+        return self._queue(Ticket(connection, message, hops, origin))
 
-    def _queue(self, connection: ConnectionId, message: Message, hops: int) -> bool:
+    def _queue(self, ticket: Ticket) -> bool:
         """Queue a request if it must wait. Tell a forwarding peer if that may take longer than its timeout."""
-        if not self.key_order.enqueue(connection, message, hops, self.turn.now_s):
+        if not self.key_order.enqueue(ticket, self.turn.now_s):
             return False
         if self.local.key_locks.has_transactions:
-            keep_waiting(self.turn, connection, message[RID_AT])
+            keep_waiting(self.turn, ticket.connection, ticket.message[RID_AT])
         return True
 
-    def _meet_locks(self, connection: ConnectionId, queued: Queued) -> None:
+    def _meet_locks(self, queued: Queued) -> None:
         """Let a queued request wait for a large transaction, unless its sender may already have repeated it."""
-        if not (queued.met_locks or self.lateness.is_late(queued.message, queued.origin)):
+        if not (queued.met_locks or self.lateness.is_late(queued.ticket.message, queued.arrival)):
             queued.met_locks = True
-            keep_waiting(self.turn, connection, queued.rid)
+            keep_waiting(self.turn, queued.ticket.connection, queued.rid)
 
     def advance(self) -> bool:
         """Serve the requests that this turn has unblocked; return whether there were any."""
@@ -278,26 +262,25 @@ class Dispatcher:
             messages = forwarder.loopback.copy()
             forwarder.loopback.clear()
             origin = Origin(Sender.ITSELF, self.turn.now_s, self.turn.now_s)
-            self.serve_from(origin, LOOPBACK, messages, self.settings.forward_hops)
+            self.serve(LOOPBACK, messages, self.settings.forward_hops, origin)
             return True
         if LOOPBACK in self.turn.effects.sends and not progressed:
             forwarder.take_replies(LOOPBACK, self.turn.effects.sends.pop(LOOPBACK))
             return True
         return progressed
 
-    def _serve_queued(self, connection: ConnectionId, queued: Queued, follows: bool) -> None:
+    def _serve_queued(self, queued: Queued) -> None:
         """Serve a request that has waited for earlier ones on its key."""
+        ticket = queued.ticket
         try:
             if queued.earlier_refusal is not None:
                 self._refuse_dependent(queued.earlier_refusal)
-            self.key_order.origin = self.lateness.check_queued(queued)
-            needs_transaction = follows or self.key_order.predecessors
-            if needs_transaction or not self._try_fast_path(connection, queued.message, queued.hops):
-                self._serve_general(connection, queued.message, queued.hops, follows)
+            ticket.origin = self.lateness.check_queued(queued)
+            is_follower = ticket.follows_forwarded or ticket.predecessors
+            if is_follower or not self._try_fast_path(ticket):
+                self._serve_general(ticket)
         except Exception as error:
-            self.turn.fail_after(error, connection, queued.rid, kind=str(queued.message[0]))
-        finally:
-            self.key_order.origin = None
+            self.turn.fail_after(error, ticket.connection, queued.rid, kind=str(ticket.message[0]))
 
     def _refuse_dependent(self, earlier_refusal: Message) -> None:
         """Raise if an owner might decide a request alone, although the one before it could not run."""
@@ -305,43 +288,38 @@ class Dispatcher:
         if is_final or any(link.is_lost() for link in self.cluster.links.by_node.values()):
             raise lost_owners.refusal_of_dependent(is_final=is_final)
 
-    def _try_fast_path(self, connection: ConnectionId, message: Message, hops: int) -> bool:
+    def _try_fast_path(self, ticket: Ticket) -> bool:
         """Serve one request if it is a plain get or set, and return whether it was."""
-        kind = message[0]
+        kind = ticket.message[0]
         if kind not in _PLAIN or not self.turn.state.serves:
             return False
         if kind == GET:
-            return self.fast_path.get(connection, message, hops)
-        is_served = self.fast_path.set(connection, message, hops)
-        self.key_order.await_sets(connection)
+            return self.fast_path.get(ticket.connection, ticket.message, ticket.hops, ticket.shared_read)
+        is_served = self.fast_path.set(ticket.connection, ticket.message, ticket.hops, ticket.origin)
+        self.key_order.await_sets(ticket.connection)
         return is_served
 
-    def _forward(
-        self,
-        connection: ConnectionId,
-        message: Message,
-        key: bytes,
-        timeout_ms: int,
-        hops: int,
-        follows: bool = False,
-        load: Request | None = None,
-    ) -> None:
+    def _forward(self, ticket: Ticket, key: bytes, timeout_ms: int, load: Request | None = None) -> None:
         """Forward a request under ``key``, which has its namespace's layout. A ``load`` is counted here."""
+        connection = ticket.connection
+        message = ticket.message
         on_reply = None
         if load is not None and not load.flags & FLAG_UNCOUNTED:
             on_reply = partial(count_reply, self.turn, self.cluster, load)
             message = list(message)
             add_flag(message, FLAG_UNCOUNTED)
         kind, rid, sent_key, *options = message
-        is_near = self.cluster.routes.has_local_reads and not follows and self._reads_nearby(connection, message)
-        forwarded = self.forwarder.forward(connection, (kind, rid, key, *options), timeout_ms, hops, None, is_near)
+        is_near = self.cluster.routes.has_local_reads and self._reads_nearby(ticket)
+        forwarded = self.forwarder.forward(ticket, (kind, rid, key, *options), timeout_ms, None, is_near)
         forwarded.on_reply = on_reply
         self.key_order.begin(connection, rid, (sent_key,), READING_NEARBY if is_near else FORWARDED, forwarded.is_read)
         if kind in ACCUMULATING and forwarded.connection != LOOPBACK:  # or it would follow itself
             self.coalescer.note_forward(sent_key, forwarded)
 
-    def _reads_nearby(self, connection: ConnectionId, message: Message) -> bool:
-        return only_reads(message) and self.router.reads_nearby(connection, message[KEY_AT])
+    def _reads_nearby(self, ticket: Ticket) -> bool:
+        if ticket.follows_forwarded or not only_reads(ticket.message):
+            return False
+        return self.router.reads_nearby(ticket.connection, ticket.message[KEY_AT])
 
     def _forward_again(self, connection: ConnectionId, message: Message, timeout_ms: int) -> None:
         """Forward a write that lost at its first owner. Later requests on its key follow it."""
@@ -350,7 +328,7 @@ class Dispatcher:
         if not self.router.policy_of(connection).retries_writes or self.local.key_locks.is_running(key):
             message = list(message)
             message[TIMEOUT_AT[kind]] = 0
-        forwarded = self.forwarder.forward(connection, message, timeout_ms, hops=0)
+        forwarded = self.forwarder.forward(Ticket(connection, message), message, timeout_ms)
         forwarded.uncertain = True
         self.key_order.await_sets(connection)
         if connection == LOOPBACK:  # it may come back on this connection, and must not wait for itself
@@ -358,42 +336,51 @@ class Dispatcher:
         else:
             self.key_order.begin(connection, rid, (without_factor(key),), FORWARDED)
 
-    def _serve_general(self, connection: ConnectionId, message: Message, hops: int, follows: bool = False) -> None:
-        """Serve any request. ``follows``: the previous one on its key was forwarded, so this one is too."""
-        namespace = self._check(connection, message, hops, follows)
+    def _serve_general(self, ticket: Ticket) -> None:
+        """Serve any request."""
+        namespace = self._check(ticket)
         if namespace is None:
             return
+        connection = ticket.connection
+        message = ticket.message
+        key = message[KEY_AT]
         is_read = only_reads(message)
-        request, partition = self._parse(message, namespace, hops, is_read=is_read)
-        if is_read and self.key_order.predecessors:
-            self.key_order.begin(connection, request.rid, (message[KEY_AT],), READING)
-            read_alone = partial(self._run, connection, message, request, partition, is_read=True)
-            FollowingRead(self.updater.context, connection, request, partition, read_alone).run()
-        elif follows or self.router.forwards(connection, message[KEY_AT], request, partition, hops, is_read=is_read):
+        request, partition = self._parse(message, namespace, ticket.hops, is_read=is_read)
+        if is_read and ticket.predecessors:
+            self.key_order.begin(connection, request.rid, (key,), READING)
+            read_alone = partial(self._run, ticket, request, partition, is_read=True)
+            FollowingRead(self.updater.context, ticket, request, partition, read_alone).run_for(ticket)
+        elif ticket.follows_forwarded or self.router.forwards(
+            connection, key, request, partition, ticket.hops, is_read=is_read
+        ):
             load = request if is_read and request.lease is not None else None
-            self._forward(connection, message, request.key, request.timeout_ms, hops, follows, load)
+            self._forward(ticket, request.key, request.timeout_ms, load)
         else:
-            self._run(connection, message, request, partition, is_read=is_read)
+            self._run(ticket, request, partition, is_read=is_read)
 
-    def _check(self, connection: ConnectionId, message: Message, hops: int, follows: bool) -> NamespaceSettings | None:
+    def _check(self, ticket: Ticket) -> NamespaceSettings | None:
         """Return the namespace of a request on one replicated key. Pass any other to its handler, and return None."""
+        connection = ticket.connection
+        message = ticket.message
         if len(message) <= RID_AT or type(message[RID_AT]) is not int:
             self.turn.counters.malformed_messages += 1
             self.turn.effects.others.append(Close(connection, "a message without a request id"))
             return None
         kind = message[0]
         if kind not in KEYED:
-            self._serve_unkeyed(connection, message, hops, follows)
+            self._serve_unkeyed(ticket)
             return None
         self._require_serving(connection, kind)
         namespace = self.parser.namespace_of(message)
         if namespace.is_strong and kind != LEASE:
-            self.strong(connection, message, hops, follows, namespace, None)
+            self.strong(ticket, namespace)
             return None
         return namespace
 
-    def _serve_unkeyed(self, connection: ConnectionId, message: Message, hops: int, follows: bool) -> None:
+    def _serve_unkeyed(self, ticket: Ticket) -> None:
         """Serve a request that names no key, or several."""
+        connection = ticket.connection
+        message = ticket.message
         self.send_additions()
         kind, rid, *fields = message
         if kind == PING:
@@ -413,11 +400,11 @@ class Dispatcher:
                 self._require_serving(connection, kind)
             missing = _LEAST_FIELDS[kind] - len(message)
             if missing > 0:  # the handler's error names the required field that is nil
-                message = [*message, *[None] * missing]
-            self.handlers[kind](connection, message, hops)
+                ticket.message = [*message, *[None] * missing]
+            self.handlers[kind](ticket)
         elif kind in (BATCH, TRANSACT):
             self._require_serving(connection, kind)
-            self.batcher.serve(connection, message, hops, follows)
+            self.batcher.serve(ticket)
         else:
             raise InvalidRequest(f"message kind: got {kind!r}, expected a client request")
 
@@ -440,20 +427,20 @@ class Dispatcher:
             request = self.router.without_needless_lease(request, partition, hops)
         return request, partition
 
-    def _run(
-        self, connection: ConnectionId, message: Message, request: Request, partition: int, *, is_read: bool
-    ) -> None:
+    def _run(self, ticket: Ticket, request: Request, partition: int, *, is_read: bool) -> None:
         """Coordinate a request on this node."""
+        connection = ticket.connection
+        message = ticket.message
         kind = request.operation
         if is_read:
             self.key_order.begin(connection, request.rid, (message[KEY_AT],), READING)
             route = self.cluster.routes.route(partition)
             if kind == CALL:
-                self.collection_reader.read(connection, request, partition, route)
+                self.collection_reader.read(ticket, request, partition, route)
             else:
                 if field_of(message, "lease") is not None:  # also if routing found the lease unnecessary
                     request.flags |= FLAG_NO_TIME
-                self._read(connection, request, partition, route)
+                self._read(ticket, request, partition, route)
         elif kind == LEASE:
             self.key_order.begin(connection, request.rid, (message[KEY_AT],), WRITING)
             self.updater.leases.serve(connection, request)
@@ -462,9 +449,9 @@ class Dispatcher:
                 self.turn.counters.writes += 1
             if request.seen is not None:
                 follow(self.turn, request.seen)
-            self.coalescer.start(connection, message, request, partition)
+            self.coalescer.start(ticket, request, partition)
 
-    def _read(self, connection: ConnectionId, request: Request, partition: int, route: Route) -> None:
+    def _read(self, ticket: Ticket, request: Request, partition: int, route: Route) -> None:
         minimum: Context | None = None
         if request.context is not None:
             minimum = parse_context(request.context, fingerprint(request.key))
@@ -485,5 +472,15 @@ class Dispatcher:
                 level = level_for(self.local, is_complete, partition, request.key, digest, level)
             flags |= FLAG_MARK
         self.reader.start(
-            connection, request.rid, request.key, partition, route, level, request.timeout_ms, callback, flags, minimum
+            ticket.connection,
+            request.rid,
+            request.key,
+            partition,
+            route,
+            level,
+            request.timeout_ms,
+            callback,
+            flags,
+            minimum,
+            ticket.shared_read,
         )

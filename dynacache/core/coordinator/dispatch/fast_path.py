@@ -24,8 +24,10 @@ from dynacache.core.coordinator.read.reader import Reader
 from dynacache.core.coordinator.request.key_order import READING, WRITING, KeyOrder
 from dynacache.core.coordinator.request.locality import is_elsewhere
 from dynacache.core.coordinator.request.namespaces import RequestParser
+from dynacache.core.coordinator.request.origin import Origin
 from dynacache.core.coordinator.request.parse import OPERATION_ID_LIMIT_BYTES, TTL_LIMIT_MS, Request
 from dynacache.core.coordinator.request.routing import Router
+from dynacache.core.coordinator.request.ticket import SharedRead, Ticket
 from dynacache.core.coordinator.write.group import BULK_BYTES
 from dynacache.core.coordinator.write.writer import Writer
 from dynacache.core.events import ConnectionId, Message
@@ -74,25 +76,25 @@ class FastPath:
     parser: RequestParser
     router: Router
     fills: PlainFills
-    forward: Callable[[ConnectionId, Message, bytes, int, int], None]
-    """Forwards a request, given the key with its layout, the timeout and the hops so far."""
+    forward: Callable[[Ticket, bytes, int], None]
+    """Forwards a request, given the key with its layout and the timeout."""
     _gets: _Plans = attrs.field(factory=dict)
     _sets: _Plans = attrs.field(factory=dict)
 
-    def get(self, connection: ConnectionId, message: Message, hops: int) -> bool:
+    def get(self, connection: ConnectionId, message: Message, hops: int, shared: SharedRead | None = None) -> bool:
         """Serve a GET on a node that takes requests. Return False, with nothing done, unless it is plain."""
         policies = self.router.policies
         if connection in policies and is_elsewhere(self.cluster, self.namespaces, message, policies[connection]):
-            return self._get_from_peers(connection, message, hops)
+            return self._get_from_peers(connection, message, hops, shared)
         turn = self.reader.turn
         if turn.reply_bytes <= self.reader.settings.turn_reply_limit_bytes:
             reply = self.local_reader.get(connection, message, math.inf)
             if reply is not None:
                 turn.effects.send(connection, reply)
                 return True
-        return self._get_from_peers(connection, message, hops)
+        return self._get_from_peers(connection, message, hops, shared)
 
-    def _get_from_peers(self, connection: ConnectionId, message: Message, hops: int) -> bool:
+    def _get_from_peers(self, connection: ConnectionId, message: Message, hops: int, shared: SharedRead | None) -> bool:
         """Forward a plain GET, or start its read."""
         if len(message) < 3:
             return False
@@ -119,18 +121,20 @@ class FastPath:
         route = cluster.routes.table[partition] or cluster.routes.route(partition)
         policy = self.router.policies.get(connection)
         if not route.coordinates or (policy and self.router.diverts_read(policy, message[KEY_AT], partition, hops)):
-            self.forward(connection, message, key, plan.timeout_ms, hops)
+            self.forward(Ticket(connection, message, hops), key, plan.timeout_ms)
             return True
         if plan.wants_metadata:
-            self.reader.start(connection, rid, key, partition, route, plan.level, plan.timeout_ms, flags=FLAG_METADATA)
+            self.reader.start(
+                connection, rid, key, partition, route, plan.level, plan.timeout_ms, flags=FLAG_METADATA, shared=shared
+            )
             is_pending = True
         else:
-            is_pending = self.reader.get(connection, rid, key, partition, route, plan.level, plan.timeout_ms)
+            is_pending = self.reader.get(connection, rid, key, partition, route, plan.level, plan.timeout_ms, shared)
         if is_pending:
             self.key_order.begin(connection, rid, (message[KEY_AT],), READING)
         return True
 
-    def set(self, connection: ConnectionId, message: Message, hops: int) -> bool:
+    def set(self, connection: ConnectionId, message: Message, hops: int, origin: Origin | None) -> bool:
         """Serve a SET on a node that takes requests. Return False, with nothing done, unless it is plain."""
         fields: Any = message
         tags = fill = None
@@ -176,7 +180,7 @@ class FastPath:
         route = cluster.routes.table[partition] or cluster.routes.route(partition)
         policy = self.router.policies.get(connection)
         if not route.coordinates and len(message) != FILL_LENGTH:
-            self.forward(connection, message, key, plan.timeout_ms, hops)
+            self.forward(Ticket(connection, message, hops, origin), key, plan.timeout_ms)
             return True
         if policy and self.router.diverts_set(policy, message[KEY_AT], partition, hops, level):
             return False  # it must wait for the sets that this node has begun, because they may be repeated

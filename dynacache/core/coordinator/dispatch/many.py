@@ -18,6 +18,8 @@ from dynacache.common.wire.requests import RID_AT, fields_of, single_writes
 from dynacache.core.coordinator.request.forward import LOOPBACK
 from dynacache.core.coordinator.request.key_order import WRITING, KeyOrder
 from dynacache.core.coordinator.request.namespaces import NO_FORWARDING
+from dynacache.core.coordinator.request.origin import Origin
+from dynacache.core.coordinator.request.ticket import Ticket
 from dynacache.core.events import ConnectionId, Message
 from dynacache.core.runtime.in_flight import InFlight, Pending
 from dynacache.errors import InvalidRequest, TimedOut
@@ -67,10 +69,12 @@ class ManyWriter:
 
     in_flight: InFlight
     key_order: KeyOrder
-    serve_all: Callable[[ConnectionId, list[Message], int], None]
+    serve_all: Callable[[ConnectionId, list[Message], int, Origin | None], None]
 
-    def serve(self, connection: ConnectionId, message: Message, hops: int) -> None:
+    def serve(self, ticket: Ticket) -> None:
         """Start the writes. Raises ``InvalidRequest`` or ``Overloaded``, with nothing changed."""
+        connection = ticket.connection
+        message = ticket.message
         keys, values, _, _, _, operation_id, _ = fields_of(message)
         if type(keys) is not list or len(keys) > MANY_LIMIT_KEYS or set(map(type, keys)) != {bytes}:
             raise InvalidRequest(f"keys: expected a list of 1 to {MANY_LIMIT_KEYS} keys")
@@ -82,12 +86,12 @@ class ManyWriter:
             raise InvalidRequest("operation_id: expected bytes")
         distinct = tuple(dict.fromkeys(keys))
         lanes = self.key_order.lanes.get(connection)
-        must_wait = lanes and not lanes.keys().isdisjoint(keys) and not self.key_order.is_starting(message)
-        if must_wait and self.key_order.enqueue(connection, message, hops, self.in_flight.turn.now_s, distinct):
+        must_wait = lanes and not lanes.keys().isdisjoint(keys) and not ticket.has_waited
+        if must_wait and self.key_order.enqueue(ticket, self.in_flight.turn.now_s, distinct):
             return
         self.in_flight.require_room()
         replies = ManyReplies(self.in_flight, connection, message[RID_AT], len(keys))
-        self.serve_all(LOOPBACK, single_writes(message, replies.first_id), NO_FORWARDING)
+        self.serve_all(LOOPBACK, single_writes(message, replies.first_id), NO_FORWARDING, ticket.origin)
         own_lanes = self.key_order.lanes.get(LOOPBACK)
         if own_lanes and (waiting := tuple(key for key in distinct if key in own_lanes)):
             self.key_order.begin(connection, message[RID_AT], waiting, WRITING)

@@ -87,15 +87,15 @@ class ReadAhead:
     def _plan(self, reads: EarlyReads, write: Queued, message: Message) -> None:
         """Add what one operation of a write needs to the read of its key."""
         dispatcher = self.dispatcher
-        request = dispatcher.parser.parse(message, write.hops)
+        request = dispatcher.parser.parse(message, write.ticket.hops)
         partition = partition_of_key(request.key, dispatcher.cluster.partition_shift)
         route = dispatcher.cluster.routes.route(partition)
-        if not route.is_owner or dispatcher.router.forwards_transaction(partition, write.hops):
+        if not route.is_owner or dispatcher.router.forwards_transaction(partition, write.ticket.hops):
             return
         held = dispatcher.local.store.peek(partition, request.key)
         marks = _needs_mark(request, held)
         key = message[KEY_AT]
-        is_program = write.message[0] == TRANSACT
+        is_program = write.ticket.message[0] == TRANSACT
         if not (key in reads or is_program or marks or self._needs_read(request, route, held)):
             return
         read = reads.setdefault(key, EarlyRead(request, partition, route, dispatcher.cluster.is_lagging)).read
@@ -158,7 +158,7 @@ class ReadAhead:
 
 def _operations(write: Queued) -> list[Message]:
     """Return an unchecked write as requests on single keys. A program needs the reads that deleting its keys would."""
-    message = write.message
+    message = write.ticket.message
     if message[0] == TRANSACT and not field_of(message, "sliced"):
         return [(DELETE, write.rid, key, field_of(message, "level")) for key in write.keys]
     return [message] if message[0] in IN_BATCH else []

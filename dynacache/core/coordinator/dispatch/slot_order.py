@@ -41,6 +41,7 @@ from dynacache.core.coordinator.request.lateness import with_timeout
 from dynacache.core.coordinator.request.origin import Origin, Sender
 from dynacache.core.coordinator.request.parse import timeout_of_write_ms
 from dynacache.core.coordinator.request.sequences import RETURNED
+from dynacache.core.coordinator.request.ticket import Ticket
 from dynacache.core.events import ConnectionId, Message
 from dynacache.errors import DynacacheError, NotReady, Overloaded
 
@@ -114,8 +115,9 @@ class SlotOrder:
         requests: list[Queued] = [each for queue in queues.values() for each in queue.waiting]
         requests += [each for lane in self._lanes(connection).values() for each in lane.queue or ()]
         for request in requests:
-            if not request.is_read and not timeout_of_write_ms(request.message):
-                request.message = with_timeout(request.message, dispatcher.settings.write_timeout_ms)
+            ticket = request.ticket
+            if not request.is_read and not timeout_of_write_ms(ticket.message):
+                ticket.message = with_timeout(ticket.message, dispatcher.settings.write_timeout_ms)
 
     # Arrival
 
@@ -160,13 +162,12 @@ class SlotOrder:
 
     def _append(self, queue: _Queue, message: Message, origin: Origin, hops: int) -> None:
         request = _Waiting(
-            message=message,
-            hops=hops,
+            ticket=Ticket(queue.connection, message, hops),
             keys=keys_of(message),
             is_read=only_reads(message),
             size_bytes=size_of(message) + QUEUED_OVERHEAD_BYTES,
             turn=self.dispatcher.key_order.turn,
-            origin=origin,
+            arrival=origin,
             met_locks=False,
         )
         queue.waiting.append(request)
@@ -213,7 +214,7 @@ class SlotOrder:
         turn = self.dispatcher.turn
         patience_s = self.dispatcher.settings.replica_timeout_ms / 1000
         queue.until_s = min(queue.until_s, turn.now_s + patience_s)
-        return_s = queue.waiting[0].origin.arrived_s + patience_s if queue.is_forwarded else math.inf
+        return_s = queue.waiting[0].arrival.arrived_s + patience_s if queue.is_forwarded else math.inf
         if turn.now_s >= return_s:
             while queue.waiting:
                 turn.fail(queue.connection, queue.pop().rid, NotReady(RETURNED))
@@ -287,11 +288,11 @@ class SlotOrder:
         if queue.sequence_bytes + write.size_bytes > SEQUENCE_LIMIT_BYTES:
             return False
         try:
-            key = dispatcher.parser.parse((GET, write.rid, queue.latest_keys[0]), write.hops).key
+            key = dispatcher.parser.parse((GET, write.rid, queue.latest_keys[0]), write.ticket.hops).key
         except DynacacheError:
             return False
         partition = partition_of_key(key, dispatcher.cluster.partition_shift)
-        if not dispatcher.router.forwards_transaction(partition, write.hops):
+        if not dispatcher.router.forwards_transaction(partition, write.ticket.hops):
             return False
         dispatcher.forwarder.sequences.begin(queue.connection, partition)
         queue.sequence_bytes += write.size_bytes
@@ -317,21 +318,19 @@ class SlotOrder:
         dispatcher = self.dispatcher
         connection = queue.connection
         request = queue.pop()
-        message = request.message
+        ticket = request.ticket
+        ticket.follows_forwarded = follows
+        ticket.predecessors = proposers or ()
         try:
             if connection not in self.latest_writes:
-                dispatcher.key_order.origin = dispatcher.lateness.check_queued(request)
-            if follows:
-                dispatcher.follow_forwarded(connection, message, request.hops)
-            elif proposers:
-                dispatcher.follow_proposed(connection, message, request.hops, proposers)
+                ticket.origin = dispatcher.lateness.check_queued(request)
+            if follows or proposers:
+                dispatcher.serve_follower(ticket)
             else:
-                dispatcher.serve(connection, [message], request.hops)
+                dispatcher.serve(connection, [ticket.message], ticket.hops, ticket.origin)
         except Exception as error:
-            dispatcher.turn.fail_after(error, connection, request.rid, kind=str(message[0]))
+            dispatcher.turn.fail_after(error, connection, request.rid, kind=str(ticket.message[0]))
             return
-        finally:
-            dispatcher.key_order.origin = None
         if not request.is_read:
             queue.latest_keys = request.keys
             queue.latest_rid = request.rid

@@ -30,7 +30,8 @@ from dynacache.core.coordinator.push.subscriptions import (
     Subscriber,
     Subscriptions,
 )
-from dynacache.core.events import ConnectionId, Message
+from dynacache.core.coordinator.request.ticket import Ticket
+from dynacache.core.events import Message
 from dynacache.core.runtime.cluster_view import ClusterView
 from dynacache.core.security.grants import Grant
 from dynacache.errors import InvalidRequest, Overloaded
@@ -116,14 +117,16 @@ class ChangeLog(Subscriptions[Follower]):
     _is_awaited: bool = False
     """A poll may be waiting for the next change."""
 
-    def track(self, connection: ConnectionId, message: Message, hops: int) -> None:
+    def track(self, ticket: Ticket) -> None:
         """Open a subscription, which is idempotent. Raises ``InvalidRequest`` or ``Overloaded``."""
-        number = message[SUBSCRIPTION_AT]
-        if type(number) is not int or hops:
+        number = ticket.message[SUBSCRIPTION_AT]
+        if type(number) is not int or ticket.hops:
             raise InvalidRequest("track: expected a subscription id")
         if number not in self.subscriptions:
-            self._open(number, Follower(log=self._log_for(message)), connection, FOLLOWERS_LIMIT, "changes")
-        self.turn.effects.send(connection, (SUBSCRIBED, message[RID_AT], number))
+            self._open(
+                number, Follower(log=self._log_for(ticket.message)), ticket.connection, FOLLOWERS_LIMIT, "changes"
+            )
+        self.turn.effects.send(ticket.connection, (SUBSCRIBED, ticket.message[RID_AT], number))
 
     def is_from_listener(self, message: Message) -> bool:
         """Return whether an unchecked request opens or polls the subscription of a Redis listener."""

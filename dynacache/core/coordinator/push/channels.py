@@ -37,6 +37,7 @@ from dynacache.common.wire.requests import RID_AT, fields_of
 from dynacache.common.wire.rows import build
 from dynacache.core.coordinator.push.first_messages import FirstMessages, Name, Pattern
 from dynacache.core.coordinator.push.subscriptions import BATCH_LIMIT_COUNT, Batch, Queue, Subscriptions
+from dynacache.core.coordinator.request.ticket import Ticket
 from dynacache.core.events import ConnectionId, Message
 from dynacache.errors import InvalidRequest, Overloaded
 
@@ -213,17 +214,17 @@ class Channels(Subscriptions[Listener]):
         """Messages that were dropped from full queues."""
         return self._usage.dropped
 
-    def publish(self, connection: ConnectionId, message: Message, hops: int) -> None:
+    def publish(self, ticket: Ticket) -> None:
         """Queue a message for its subscribers, and answer how many are connected. Raises ``InvalidRequest``."""
-        fields = fields_of(message, allows_more=True)
+        fields = fields_of(ticket.message, allows_more=True)
         channel, flags, payload, _ = fields
-        receivers = self._checked_receivers(fields, hops)
+        receivers = self._checked_receivers(fields, ticket.hops)
         self.published += 1
         event = _published(channel, flags, payload)
         self._enqueue(receivers, event)
         if self._first is not None:
             self._first.add(split(channel), event, event.size_bytes, self.turn.now_s)
-        self.turn.effects.send(connection, _count_reply(message, receivers))
+        self.turn.effects.send(ticket.connection, _count_reply(ticket.message, receivers))
 
     def notify(self, namespace: str, channel: bytes, payload: bytes) -> None:
         """Queue a keyspace notification for the subscribers that take them."""
@@ -267,12 +268,13 @@ class Channels(Subscriptions[Listener]):
             raise too_large("the message", len(payload), self.turn.value_limit_bytes, channel)
         return self._receivers(namespace, checked_bytes("channel", name, 1, USER_KEY_LIMIT_BYTES))
 
-    def listen(self, connection: ConnectionId, message: Message, hops: int) -> None:
+    def listen(self, ticket: Ticket) -> None:
         """Open a subscription, or change its channels and patterns. Raises ``InvalidRequest`` or ``Overloaded``."""
+        message = ticket.message
         fields = fields_of(message, allows_more=True)
         number, head, channels, patterns, only_changes, notifications, removed_channels, subscriber, ages_ms = fields
         is_valid = type(number) is int and type(head) is bytes and len(head) != 1
-        if not is_valid or hops:
+        if not is_valid or ticket.hops:
             raise InvalidRequest("listen: expected a subscription id and a namespace prefix")
         namespace = namespace_of(head) if head else ""
         if head != prefix(namespace):
@@ -281,7 +283,7 @@ class Channels(Subscriptions[Listener]):
         _check_arrival(subscriber, ages_ms, len(channels) + len(patterns))
         listener = self.subscriptions.get(number)
         if listener is None and only_changes:
-            self.turn.effects.send(connection, (DONE, message[RID_AT], False))
+            self.turn.effects.send(ticket.connection, (DONE, message[RID_AT], False))
             return
         removed = _NO_TOPICS
         if listener is not None:
@@ -291,7 +293,7 @@ class Channels(Subscriptions[Listener]):
                 unwanted = _without(_names("channel", namespace, removed_channels), named.channels)
                 gone = {name: None for name in unwanted if name in listener.channels}
             removed = _Topics(gone, _without(listener.patterns, named.patterns))
-        self._change(number, connection, added=named, removed=removed)
+        self._change(number, ticket.connection, added=named, removed=removed)
         self.subscriptions[number].is_notified |= notifications is True
         is_late = listener is None and ages_ms is not None
         listener = self.subscriptions[number]
@@ -306,7 +308,7 @@ class Channels(Subscriptions[Listener]):
         reply: Message = (DONE, message[RID_AT], True) if only_changes else (SUBSCRIBED, message[RID_AT], number)
         if listener.has_gap and not only_changes:
             reply = build(Subscribed, message[RID_AT], number, has_gap=True)
-        self.turn.effects.send(connection, reply)
+        self.turn.effects.send(ticket.connection, reply)
 
     def _missed(
         self,

@@ -14,7 +14,7 @@ from dynacache.common.wire.fields import checked_bytes
 from dynacache.common.wire.messages import KEY_LIMIT_BYTES, SUBSCRIBED
 from dynacache.common.wire.requests import RID_AT, fields_of
 from dynacache.core.coordinator.push.subscriptions import Queue, Subscriptions
-from dynacache.core.events import ConnectionId, Message
+from dynacache.core.coordinator.request.ticket import Ticket
 from dynacache.errors import InvalidRequest
 from dynacache.types import KeyChange
 
@@ -89,10 +89,10 @@ class KeyEvents(Subscriptions[Subscription]):
         self._follower = follower
         self._observers_changed()
 
-    def subscribe(self, connection: ConnectionId, message: Message, hops: int) -> None:
+    def subscribe(self, ticket: Ticket) -> None:
         """Serve SUBSCRIBE, which is idempotent. Raises ``InvalidRequest`` or ``Overloaded``."""
-        prefix, changes, number = fields_of(message, allows_more=True)
-        if hops:
+        prefix, changes, number = fields_of(ticket.message, allows_more=True)
+        if ticket.hops:
             raise InvalidRequest("subscribe: got a forwarded request, expected one from a client of this node")
         check_prefix(checked_bytes("subscribe: prefix", prefix, 0, KEY_LIMIT_BYTES))
         if type(changes) is not int or not 0 < changes <= _ALL_CHANGES:
@@ -104,8 +104,8 @@ class KeyEvents(Subscriptions[Subscription]):
         self._require_allowed(prefix)
         if number not in self.subscriptions:
             subscription = Subscription(prefix, changes, limit_count=self.queue_limit_count)
-            self._open(number, subscription, connection, SUBSCRIPTIONS_LIMIT, "key events")
-        self.turn.effects.send(connection, (SUBSCRIBED, message[RID_AT], number))
+            self._open(number, subscription, ticket.connection, SUBSCRIPTIONS_LIMIT, "key events")
+        self.turn.effects.send(ticket.connection, (SUBSCRIBED, ticket.message[RID_AT], number))
 
     def emit(self, change: int, key: bytes) -> None:
         """Queue an event for every matching subscription."""

@@ -15,7 +15,8 @@ import attrs
 
 from dynacache.common.wire.messages import DONE, HAPPENED
 from dynacache.common.wire.requests import RID_AT, field_of, fields_of
-from dynacache.core.events import ConnectionId, Message
+from dynacache.core.coordinator.request.ticket import Ticket
+from dynacache.core.events import ConnectionId
 from dynacache.core.runtime.turn import NO_CLIENT, Turn
 from dynacache.errors import InvalidRequest, Overloaded
 
@@ -155,35 +156,35 @@ class Subscriptions(Generic[SubscriberT]):
     def __len__(self) -> int:
         return len(self.subscriptions)
 
-    def unsubscribe(self, connection: ConnectionId, message: Message, hops: int) -> None:
+    def unsubscribe(self, ticket: Ticket) -> None:
         """Serve UNSUBSCRIBE. Raises ``InvalidRequest``."""
-        number = field_of(message, "subscription")
-        if type(number) is not int or hops:
+        number = field_of(ticket.message, "subscription")
+        if type(number) is not int or ticket.hops:
             raise InvalidRequest("unsubscribe: expected a subscription id")
         is_known = number in self.subscriptions
         if is_known:
             self._close(number)
-        self.turn.effects.send(connection, (DONE, message[RID_AT], is_known))
+        self.turn.effects.send(ticket.connection, (DONE, ticket.message[RID_AT], is_known))
 
-    def poll(self, connection: ConnectionId, message: Message, hops: int) -> None:
+    def poll(self, ticket: Ticket) -> None:
         """Serve EVENTS, at once if there are any. Raises ``InvalidRequest``."""
-        number, acknowledged, wait_ms = fields_of(message, allows_more=True)
-        if type(number) is not int or type(acknowledged) is not int or hops:
+        number, acknowledged, wait_ms = fields_of(ticket.message, allows_more=True)
+        if type(number) is not int or type(acknowledged) is not int or ticket.hops:
             raise InvalidRequest("events: expected a subscription id and an event number")
         if type(wait_ms) is not int or not 0 <= wait_ms <= WAIT_LIMIT_MS:
             raise InvalidRequest(f"events: wait_ms: got {wait_ms!r:.80}, expected 0 to {WAIT_LIMIT_MS}")
         subscription = self.subscriptions.get(number)
         if subscription is None:
-            self.turn.effects.send(connection, (HAPPENED, message[RID_AT], None, 0, []))
+            self.turn.effects.send(ticket.connection, (HAPPENED, ticket.message[RID_AT], None, 0, []))
             return
         self._before_poll(number, wait_ms)
         subscription.acknowledge(acknowledged)
         if subscription.poll is not None:
             self._answer(subscription)
         now_s = self.turn.now_s
-        subscription.connection = connection
+        subscription.connection = ticket.connection
         subscription.polled_s = now_s
-        subscription.poll = Poll(message[RID_AT], now_s + wait_ms / 1000)
+        subscription.poll = Poll(ticket.message[RID_AT], now_s + wait_ms / 1000)
         if subscription.has_events or not wait_ms:
             self._answer(subscription)
 

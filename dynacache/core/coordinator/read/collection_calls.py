@@ -28,6 +28,7 @@ from dynacache.core.coordinator.read.reply import note_miss
 from dynacache.core.coordinator.read.sessions import follow, level_for, mark_of
 from dynacache.core.coordinator.request.forward import keep_waiting
 from dynacache.core.coordinator.request.parse import Request
+from dynacache.core.coordinator.request.ticket import SharedRead, Ticket
 from dynacache.core.datatypes.collections import inspect
 from dynacache.core.datatypes.emptiness import is_emptied
 from dynacache.core.datatypes.implementations import IMPLEMENTATIONS
@@ -58,8 +59,9 @@ class CollectionReader:
     random: Random
     reader: Reader
 
-    def read(self, connection: ConnectionId, request: Request, partition: int, route: Route) -> None:
+    def read(self, ticket: Ticket, request: Request, partition: int, route: Route) -> None:
         """Answer now, or once enough replicas have. Raises ``DynacacheError``."""
+        connection = ticket.connection
         invalidation = self.local.store.invalidation
         if invalidation.unswept and route.is_owner:
             steps = invalidation.check_in_steps(partition, request.key)
@@ -67,7 +69,7 @@ class CollectionReader:
                 job = self._read_after(steps, connection, request, partition)
                 self.jobs.start_request(connection, request.rid, job)
                 return
-        self._read(connection, request, partition, route)
+        self._read(connection, request, partition, route, ticket.shared_read)
 
     def _read_after(
         self, steps: Iterator[int], connection: ConnectionId, request: Request, partition: int
@@ -79,7 +81,9 @@ class CollectionReader:
                 yield Pause()
         self._read(connection, request, partition, self.reader.cluster.routes.route(partition))
 
-    def _read(self, connection: ConnectionId, request: Request, partition: int, route: Route) -> None:
+    def _read(
+        self, connection: ConnectionId, request: Request, partition: int, route: Route, shared: SharedRead | None = None
+    ) -> None:
         answers_alone = self.reader.cluster.answers_alone(route)
         if request.seen is not None:
             digest = follow(self.turn, request.seen)
@@ -93,7 +97,16 @@ class CollectionReader:
         callback = partial(self._read_done, request)
         flags = request.flags & FLAG_PRECAUTION
         self.reader.start(
-            connection, request.rid, request.key, partition, route, request.level, request.timeout_ms, callback, flags
+            connection,
+            request.rid,
+            request.key,
+            partition,
+            route,
+            request.level,
+            request.timeout_ms,
+            callback,
+            flags,
+            shared=shared,
         )
 
     def read_small(

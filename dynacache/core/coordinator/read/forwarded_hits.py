@@ -16,6 +16,7 @@ from dynacache.common.wire.messages import GET_HITS, HIT_LIMIT_BYTES, HITS, HITS
 from dynacache.common.wire.requests import RID_AT, field_of
 from dynacache.core.coordinator.read.local import LocalReader
 from dynacache.core.coordinator.request.ask_once import ask_once, is_responsive
+from dynacache.core.coordinator.request.ticket import Ticket
 from dynacache.core.events import ConnectionId, Message
 from dynacache.core.runtime.in_flight import InFlight
 from dynacache.core.runtime.turn import Turn
@@ -51,15 +52,17 @@ class ForwardedHits:
     local: LocalReader
     in_flight: InFlight
 
-    def serve(self, connection: ConnectionId, message: Message, hops: int) -> None:
+    def serve(self, ticket: Ticket) -> None:
         """Answer from the local replica, or ask the peers. Raises ``InvalidRequest`` or ``Overloaded``."""
+        connection = ticket.connection
+        message = ticket.message
         local = self.local
         may_forward = local.router.routes_for(connection)
         keys = field_of(message, "keys")
         level = field_of(message, "level")
         positions_by_peer = self._by_peer(connection, keys, level) if may_forward and _are_keys(keys) else {}
         if not positions_by_peer:
-            local.serve_many(connection, message, hops)
+            local.serve_many(ticket)
             return
         self.in_flight.require_room()
         count = len(keys)

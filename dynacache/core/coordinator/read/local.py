@@ -54,6 +54,7 @@ from dynacache.core.coordinator.read.reply import metadata_of, tombstone_reason
 from dynacache.core.coordinator.read.sessions import mark_of
 from dynacache.core.coordinator.request.parse import is_lease
 from dynacache.core.coordinator.request.routing import Router
+from dynacache.core.coordinator.request.ticket import Ticket
 from dynacache.core.datatypes.reading import View, read
 from dynacache.core.events import ConnectionId, Message
 from dynacache.core.metadata.namespaces import Namespaces
@@ -316,14 +317,14 @@ class LocalReader:
 
     # Many keys
 
-    def serve_many(self, connection: ConnectionId, message: Message, hops: int) -> None:
+    def serve_many(self, ticket: Ticket) -> None:
         """Answer a GET_HITS within a turn. Raises ``InvalidRequest`` or ``Overloaded``."""
         if self.turn.reply_bytes > self.settings.turn_reply_limit_bytes:
             self.reader.refuse()
-        reply = self.get_many(connection, message, HITS_LIMIT_KEYS * HIT_LIMIT_BYTES)
+        reply = self.get_many(ticket.connection, ticket.message, HITS_LIMIT_KEYS * HIT_LIMIT_BYTES)
         if reply is None:
             raise InvalidRequest(f"keys: expected a list of 1 to {HITS_LIMIT_KEYS} keys")
-        self.turn.effects.send(connection, reply)
+        self.turn.effects.send(ticket.connection, reply)
 
     def get_many(self, connection: ConnectionId, message: Message, room_bytes: int) -> Message | None:
         """Return the reply to an unchecked GET_HITS, or None if it is malformed or may need more room."""

@@ -35,7 +35,8 @@ from dynacache.core.coordinator.read.operation import ReadCallback, ReadOperatio
 from dynacache.core.coordinator.read.probes import PROBES_LIMIT, Probes
 from dynacache.core.coordinator.read.reply import reply_to_read
 from dynacache.core.coordinator.read.warming import WarmingBatch
-from dynacache.core.coordinator.request.key_order import KeyOrder, SharedRead
+from dynacache.core.coordinator.request.key_order import KeyOrder
+from dynacache.core.coordinator.request.ticket import SharedRead
 from dynacache.core.events import ConnectionId
 from dynacache.core.runtime.cluster_view import ClusterView
 from dynacache.core.runtime.in_flight import InFlight
@@ -83,7 +84,15 @@ class Reader:
     _ghost_probes: Probes = attrs.field(factory=lambda: Probes(left=PROBES_LIMIT))
 
     def get(
-        self, connection: ConnectionId, rid: int, key: bytes, partition: int, route: Route, level: int, timeout_ms: int
+        self,
+        connection: ConnectionId,
+        rid: int,
+        key: bytes,
+        partition: int,
+        route: Route,
+        level: int,
+        timeout_ms: int,
+        shared: SharedRead | None,
     ) -> bool:
         """Read a value without metadata; return whether the answer waits for other nodes. Raises ``Overloaded``."""
         turn = self.turn
@@ -91,14 +100,14 @@ class Reader:
             self.refuse()
         if not self.cluster.answers_alone(route):
             level, timeout_ms = self._with_peers(route, level, timeout_ms)
-            if level == _ONE and self._is_warming(route, partition):
+            if level == _ONE and shared is None and self._is_warming(route, partition):
                 record = self.local.store.get(partition, key, turn.now_ms)
                 prefix = None if record is None else version_prefix(record)
                 item: FastItem = (connection, rid, key, record, 0, partition, level, timeout_ms)
                 self.read_batcher.ask(self._peer(route), timeout_ms, key, prefix, item, WarmingBatch)
                 return True
         if not route.complete or (level == _ONE and not self._is_unconfirmed_miss(route, partition, key)):
-            self.start(connection, rid, key, partition, route, level, timeout_ms)
+            self.start(connection, rid, key, partition, route, level, timeout_ms, shared=shared)
             return True
 
         record = self.local.store.get(partition, key, turn.now_ms)
@@ -106,7 +115,7 @@ class Reader:
             if route.is_alone:
                 turn.effects.send(connection, (MISS, rid, self.note_miss(key, partition, level)))
                 return False
-            if self._one_peer_confirms_miss(route, partition, key, level):
+            if shared is None and self._one_peer_confirms_miss(route, partition, key, level):
                 item = (connection, rid, key, None, 0, partition, level, timeout_ms)
                 self.read_batcher.ask(self._peer(route), timeout_ms, key, None, item)
                 return True
@@ -123,11 +132,11 @@ class Reader:
                 turn.count_hit(key)
                 turn.effects.send(connection, (VALUE, rid, flags & PAYLOAD_FLAGS, record[offset:]))
                 return False
-            if self._one_more_is_enough(route, level):
+            if shared is None and self._one_more_is_enough(route, level):
                 item = (connection, rid, key, record, offset, partition, level, timeout_ms)
                 self.read_batcher.ask(self._peer(route), timeout_ms, key, version_prefix(record), item)
                 return True
-        self.start(connection, rid, key, partition, route, level, timeout_ms)
+        self.start(connection, rid, key, partition, route, level, timeout_ms, shared=shared)
         return True
 
     def _is_warming(self, route: Route, partition: int) -> bool:
@@ -152,6 +161,7 @@ class Reader:
         callback: ReadCallback = reply_to_read,
         flags: int = 0,
         minimum_context: Context | None = None,
+        shared: SharedRead | None = None,
     ) -> None:
         """Start a general read; ``callback`` receives its outcome. Raises ``Overloaded``."""
         self.in_flight.require_room()
@@ -176,7 +186,6 @@ class Reader:
                 has_ghost = self.local.store.absence.missing(partition, key)
                 probes = self._ghost_probes if has_ghost else self._watermark_probes
                 callback = probes.counted(self.turn, callback)
-        shared = self.key_order.shared_read
         if shared is not None and self._may_share(key, partition, route, level, flags):
             options = ReadOptions(key, level, timeout_ms, flags & (FLAG_MAY_MISS | FLAG_RECORD), minimum_context)
             if shared.options == options:
@@ -287,7 +296,7 @@ class Reader:
                 return False
             if len(route.owner_sets) > 1 and level != _QUORUM:  # a strict level needs every owner set
                 return False
-        return bool(route.sources) and self.key_order.shared_read is None
+        return bool(route.sources)
 
     def _one_peer_confirms_miss(self, route: Route, partition: int, key: bytes, level: int) -> bool:
         """Return whether a local miss is final if one peer lacks the key too."""

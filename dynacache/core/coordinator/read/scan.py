@@ -45,6 +45,7 @@ from dynacache.config.coordination import CoordinationConfig
 from dynacache.core.coordinator.read.scan_gathering import Window, join_counts, join_pages, plan_window
 from dynacache.core.coordinator.request.ask_once import ask_once
 from dynacache.core.coordinator.request.forward import Forwarder
+from dynacache.core.coordinator.request.ticket import Ticket
 from dynacache.core.events import ConnectionId, Effects, Message
 from dynacache.core.metadata.namespaces import Namespaces
 from dynacache.core.runtime.cluster_view import ClusterView
@@ -208,17 +209,19 @@ class Scanner:
     """The effects of the turn that is being counted."""
     _examined_in_turn: float = 0
 
-    def serve(self, connection: ConnectionId, message: Message, hops: int) -> None:
+    def serve(self, ticket: Ticket) -> None:
         """Answer with a page, or forward the request. Raises ``DynacacheError``."""
-        request = scan_fields(message)
+        request = scan_fields(ticket.message)
         longest_ms = self.settings.longest_timeout_ms
         if request.timeout_ms > longest_ms:
             raise InvalidRequest(f"timeout_ms: got {request.timeout_ms}, expected at most {longest_ms}")
-        is_plain = not hops and not request.flags & ~FLAG_COUNT and field_of(message, "partitions") is None
+        is_plain = (
+            not ticket.hops and not request.flags & ~FLAG_COUNT and field_of(ticket.message, "partitions") is None
+        )
         if is_plain and (window := self._plan_window(request)):
-            self.jobs.start_request(connection, request.rid, self._gather(connection, message, window))
-        elif not self._try_page(connection, message, hops, may_wait=True):
-            self.jobs.start_request(connection, request.rid, self._wait_for_page(connection, message, hops))
+            self.jobs.start_request(ticket.connection, request.rid, self._gather(ticket, window))
+        elif not self._try_page(ticket, may_wait=True):
+            self.jobs.start_request(ticket.connection, request.rid, self._wait_for_page(ticket))
 
     def _plan_window(self, request: ScanRequest) -> Window | None:
         """Return the partitions from which to gather a page, or None if it is served here or forwarded."""
@@ -233,9 +236,9 @@ class Scanner:
         count = None if request.flags & FLAG_COUNT else request.limit_count or PAGE_COUNT
         return plan_window(self.cluster, namespace, partitions, first, count)
 
-    def _gather(self, connection: ConnectionId, message: Message, window: Window) -> Job[None]:
+    def _gather(self, ticket: Ticket, window: Window) -> Job[None]:
         """Answer with the keys of a window. If nobody has read any of it, serve the request in the ordinary way."""
-        request = scan_fields(message)
+        request = scan_fields(ticket.message)
         if request.pattern is not None:
             compile_pattern(request.pattern)  # a malformed one is refused before any peer is asked
         count = request.limit_count or PAGE_COUNT
@@ -273,9 +276,9 @@ class Scanner:
             reply = (SCANNED, request.rid, page.cursor, page.keys)
         if page.cursor != start:
             self.turn.counters.scans += 1
-            self.turn.effects.send(connection, reply)
-        elif not self._try_page(connection, message, hops=0, may_wait=True):
-            yield from self._wait_for_page(connection, message, hops=0)
+            self.turn.effects.send(ticket.connection, reply)
+        elif not self._try_page(ticket, may_wait=True):
+            yield from self._wait_for_page(ticket)
 
     def _ask(self, peer: ConnectionId, request: list[Any]) -> Event[Message]:
         """Send a request to a peer. The reply is empty if there is none."""
@@ -283,26 +286,27 @@ class Scanner:
         ask_once(self.cluster, self.jobs.in_flight, peer, request, lambda reply: answer.set(reply or ()))
         return answer
 
-    def _wait_for_page(self, connection: ConnectionId, message: Message, hops: int) -> Job[None]:
+    def _wait_for_page(self, ticket: Ticket) -> Job[None]:
         """Wait until the keys are sorted. After half of the timeout, answer with an empty page."""
-        timeout_ms = scan_fields(message).timeout_ms or self.settings.read_timeout_ms
+        timeout_ms = scan_fields(ticket.message).timeout_ms or self.settings.read_timeout_ms
         until_s = self.turn.now_s + timeout_ms / 1000 / 2
         yield Pause()
-        while not self._try_page(connection, message, hops, may_wait=self.turn.now_s < until_s):
+        while not self._try_page(ticket, may_wait=self.turn.now_s < until_s):
             yield Pause()
 
-    def _try_page(self, connection: ConnectionId, message: Message, hops: int, *, may_wait: bool) -> bool:
+    def _try_page(self, ticket: Ticket, *, may_wait: bool) -> bool:
         """Answer or forward. Return False instead if the cursor would not advance and the request may wait."""
+        message = ticket.message
         turn = self.turn
         request = scan_fields(message)
         rid, cursor, prefix, _, _, timeout_ms, flags = request
         can_wait = may_wait and self._has_room()
         if field_of(message, "partitions") is not None:
-            reply = self._listed_reply(message, hops)
+            reply = self._listed_reply(message, ticket.hops)
             if reply[SCANNED_CURSOR_AT] == cursor and can_wait:
                 return False
             turn.counters.scans += 1
-            turn.effects.send(connection, reply)
+            turn.effects.send(ticket.connection, reply)
             return True
 
         partition, after = unpack_cursor(cursor)
@@ -311,22 +315,22 @@ class Scanner:
         if is_export:
             layout, partitions = self._export_range(partition)
         else:
-            layout, partitions = self._range(prefix, partition, cursor, hops)
+            layout, partitions = self._range(prefix, partition, cursor, ticket.hops)
 
         # A client that does not know that the namespace is colocated asks for each partition.
         is_before = partition < partitions.start
         is_skipped = is_before and layout in COLOCATED_LAYOUTS and is_one_partition
         if is_skipped or partition >= partitions.stop:
             next_cursor = pack_cursor(partitions.start) if is_before else b""
-            turn.effects.send(connection, (SCANNED, rid, next_cursor, []))
+            turn.effects.send(ticket.connection, (SCANNED, rid, next_cursor, []))
             return True
         if not cursor or is_before:
             partition = partitions.start
             after = b""
             cursor = pack_cursor(partition)
             message = (*message[:2], cursor, *message[3:])
-        if self._must_forward(partition, hops, is_merged=is_one_partition):
-            self.forwarder.forward(connection, message, timeout_ms or self.settings.read_timeout_ms, hops)
+        if self._must_forward(partition, ticket.hops, is_merged=is_one_partition):
+            self.forwarder.forward(ticket, message, timeout_ms or self.settings.read_timeout_ms)
             return True
 
         page = self._new_page(request, layout)
@@ -339,7 +343,7 @@ class Scanner:
         if next_cursor == cursor and can_wait:
             return False
         turn.counters.scans += 1
-        turn.effects.send(connection, _reply(rid, next_cursor, page, layout))
+        turn.effects.send(ticket.connection, _reply(rid, next_cursor, page, layout))
         return True
 
     def _listed_reply(self, message: Message, hops: int) -> Message:

@@ -63,6 +63,7 @@ from dynacache.core.coordinator.request.lateness import (
 from dynacache.core.coordinator.request.origin import Origin
 from dynacache.core.coordinator.request.parse import timeout_of_write_ms
 from dynacache.core.coordinator.request.sequences import RETURNED, Sequences
+from dynacache.core.coordinator.request.ticket import Ticket
 from dynacache.core.events import ConnectionId, Message
 from dynacache.core.runtime.cluster_view import ClusterView
 from dynacache.core.runtime.in_flight import InFlight, Pending, Promotion
@@ -212,28 +213,24 @@ class Forwarder:
     lateness: Lateness = attrs.field(init=False)
 
     def __attrs_post_init__(self) -> None:
-        self.lateness = Lateness(self.turn, self.settings, self.key_order)
+        self.lateness = Lateness(self.turn, self.settings)
 
     def forward(
-        self,
-        client: ConnectionId,
-        message: Message,
-        timeout_ms: int,
-        hops: int,
-        slow_ms: int | None = None,
-        is_near: bool = False,
+        self, ticket: Ticket, message: Message, timeout_ms: int, slow_ms: int | None = None, is_near: bool = False
     ) -> Forwarded:
         """Send a request on to a node that holds its key. Raises ``NotEnoughReplicas`` or ``NotReady``.
 
-        A read that has no answer after ``slow_ms`` goes to the next node.
+        ``message`` has the keys as they are stored. A read without an answer after ``slow_ms`` goes to the next node.
         """
+        client = ticket.connection
+        hops = ticket.hops
         if hops >= self.settings.forward_hops and self._choices(message, hops) != (LOOPBACK,):
             raise NotReady(f"forwarded {hops} times without reaching an owner; the cluster topology is changing")
         forwarded = Forwarded(self, client, message[RID_AT], list(message), hops, timeout_ms, self.turn.now_s, slow_ms)
         forwarded.is_read = message[0] == GET or self._is_read(message)
         forwarded.is_near = is_near
-        if self.key_order.origin is not None:
-            self._pass_on_deadline(forwarded, self.key_order.origin)
+        if ticket.origin is not None:
+            self._pass_on_deadline(forwarded, ticket.origin)
         self._send(forwarded)
         return forwarded
 
@@ -258,14 +255,17 @@ class Forwarder:
             return 0
         return link.connection if link.health.rules.coordinates else 0
 
-    def send_to(
-        self, peer: ConnectionId, client: ConnectionId, message: list[Any], timeout_ms: int, hops: int
+    def send_after(
+        self, first: Forwarded, client: ConnectionId, message: list[Any], origin: Origin | None
     ) -> Forwarded:
-        """As `forward`, for an update whose first choice is known."""
+        """Send an update where a similar one of this turn has gone."""
+        peer = first.connection
         rid = message[RID_AT]
-        forwarded = Forwarded(self, client, rid, message, hops, timeout_ms, self.turn.now_s, None, peer, [peer])
-        if self.key_order.origin is not None:
-            self._pass_on_deadline(forwarded, self.key_order.origin)
+        now_s = self.turn.now_s
+        forwarded = Forwarded(self, client, rid, message, first.hops, first.timeout_ms, now_s, None, peer, [peer])
+        forwarded.is_read = first.is_read
+        if origin is not None:
+            self._pass_on_deadline(forwarded, origin)
         self.turn.counters.forwarded += 1
         forwarded.request_id = self.in_flight.add(forwarded, _wait_ms(forwarded.timeout_ms))
         self._queue(forwarded)

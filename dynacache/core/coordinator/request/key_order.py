@@ -20,7 +20,7 @@ request waits until they are answered. Reads never run side by side: the later o
 """
 
 from collections import Counter, deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from typing import Any, Final
 
 import attrs
@@ -32,6 +32,7 @@ from dynacache.common.wire.positions import ERROR_CODE_AT
 from dynacache.common.wire.requests import IN_BATCH, RID_AT, field_of, keys_of, only_reads
 from dynacache.core.coordinator.local.key_locks import KeyLocks
 from dynacache.core.coordinator.request.origin import Origin, Sender
+from dynacache.core.coordinator.request.ticket import SharedRead, Ticket
 from dynacache.core.events import ConnectionId, Message
 from dynacache.errors import Overloaded, TimedOut
 
@@ -67,13 +68,13 @@ def size_of(fields: Message) -> int:
 class Queued:
     """A request that waits for earlier ones."""
 
-    message: Message
-    hops: int
+    ticket: Ticket
     keys: tuple[bytes, ...]
     is_read: bool
     size_bytes: int
     turn: int
-    origin: Origin
+    arrival: Origin
+    """It decides whether the request is late when it starts."""
     met_locks: bool
     """It arrived while a large transaction ran, or met one before it was late. Any forwarder was told to wait."""
     earlier_refusal: Message | None = attrs.field(default=None, kw_only=True)
@@ -82,29 +83,17 @@ class Queued:
     @property
     def rid(self) -> int:
         """The request id."""
-        rid: int = self.message[RID_AT]
+        rid: int = self.ticket.message[RID_AT]
         return rid
 
 
 def may_join_proposal(queued: Queued) -> bool:
     """Return whether a request is a write that runs as one transaction in one turn."""
-    kind = queued.message[0]
+    message = queued.ticket.message
+    kind = message[0]
     if kind == TRANSACT:
-        return not field_of(queued.message, "sliced")
+        return not field_of(message, "sliced")
     return kind == BATCH or (kind in IN_BATCH and not queued.is_read)
-
-
-@attrs.define(eq=False)
-class SharedRead:
-    """The last read of other replicas in a run of consecutive reads. The ``Reader`` fills it in."""
-
-    turn: int = 0
-    """When it began."""
-    options: object = None
-    """Its ``ReadOptions``. A read can reuse this result if its options are equal."""
-    result: Any = None
-    is_current: bool = False
-    """The latest read of the run used it. Any other may have seen something newer."""
 
 
 @attrs.define(eq=False)
@@ -143,15 +132,8 @@ class KeyOrder:
     """The keys of the unanswered plain sets that their first owner may repeat, by request id."""
     queued_bytes: int = 0
     turn: int = 0
-    origin: Origin | None = None
-    """Set while dated requests are dispatched. Any others count as sent just now."""
-    shared_read: SharedRead | None = None
-    """Set while a read starts that has other reads next to it in its lane."""
-    predecessors: Sequence[Any] = ()
-    """Set while a request starts behind transactions that wait for votes."""
     _running: dict[ConnectionId, dict[int, tuple[bytes, ...]]] = attrs.field(factory=dict)
     _ready: deque[tuple[ConnectionId, bytes]] = attrs.field(factory=deque)
-    _starting: Queued | None = None
     _parked: dict[tuple[ConnectionId, bytes], None] = attrs.field(factory=dict)
     """The lanes whose next request is on a locked key."""
     _releases: int = 0
@@ -219,13 +201,13 @@ class KeyOrder:
                 elif not lane.running:
                     del lanes[key]
 
-    def enqueue(
-        self, connection: ConnectionId, message: Message, hops: int, now_s: float, keys: tuple[bytes, ...] = ()
-    ) -> bool:
+    def enqueue(self, ticket: Ticket, now_s: float, keys: tuple[bytes, ...] = ()) -> bool:
         """Queue a request if one of its keys is busy or locked, and return whether it was. Raises ``Overloaded``.
 
         ``keys`` are the distinct, checked keys of a ``WRITE_MANY``.
         """
+        connection = ticket.connection
+        message = ticket.message
         lanes = self.lanes.get(connection, {})
         keys = keys or keys_of(message)
         is_read = only_reads(message)
@@ -236,13 +218,12 @@ class KeyOrder:
         if self.queued_bytes and self.queued_bytes + size > self.limit_bytes:
             raise Overloaded(f"{self.queued_bytes} bytes of requests are waiting for earlier requests on the same keys")
         queued = Queued(
-            message=message,
-            hops=hops,
+            ticket=ticket,
             keys=keys,
             is_read=is_read,
             size_bytes=size,
             turn=self.turn,
-            origin=self.origin or Origin(Sender.CLIENT, now_s, now_s),
+            arrival=ticket.origin or Origin(Sender.CLIENT, now_s, now_s),
             met_locks=self.key_locks.has_transactions,
         )
         self.lanes[connection] = lanes
@@ -287,13 +268,12 @@ class KeyOrder:
     def advance(
         self,
         replies: dict[ConnectionId, list[Message]],
-        start: Callable[[ConnectionId, Queued, bool], None],
-        meet_locks: Callable[[ConnectionId, Queued], None],
+        start: Callable[[Queued], None],
+        meet_locks: Callable[[Queued], None],
     ) -> bool:
         """Release what ``replies`` answer and start the requests that may now run; return whether there were any.
 
-        The last argument of ``start`` says that the request must follow a forwarded one. ``meet_locks`` gets each
-        queued request that now also waits for a large transaction.
+        ``meet_locks`` gets each queued request that now also waits for a large transaction.
         """
         self.release(replies)
         started = False
@@ -312,12 +292,12 @@ class KeyOrder:
             if self._is_locked(connection, first.keys, first.is_read):
                 if self.key_locks.has_transactions and not first.met_locks:
                     for each in queue:
-                        meet_locks(connection, each)
+                        meet_locks(each)
                 self._parked[connection, key] = None
                 self._releases = self.key_locks.releases
                 continue
             answered = len(replies.get(connection, ()))
-            self._start(connection, first, start)
+            self._start(first, start)
             for reply in replies.get(connection, [])[answered:]:
                 if reply[0] == ERROR:
                     self._note_error(connection, reply)
@@ -329,7 +309,7 @@ class KeyOrder:
         if lost_owners.lacks_replicas(reply) or reply[ERROR_CODE_AT] == TimedOut.code:
             for lane in self._lanes_of(connection, reply[RID_AT]):
                 for queued in lane.queue or ():
-                    if lost_owners.may_depend_on_refused(queued.message):
+                    if lost_owners.may_depend_on_refused(queued.ticket.message):
                         queued.earlier_refusal = reply
 
     def note_read(self, connection: ConnectionId, rid: int, level: int) -> None:
@@ -337,14 +317,6 @@ class KeyOrder:
         for lane in self._lanes_of(connection, rid):
             lane.read_turn = lane.turn
             lane.read_level = level
-
-    def read_level(self, connection: ConnectionId, rid: int) -> int:
-        """Return the level at which the key of a dequeued request was read after that request arrived, or 0."""
-        queued = self._starting
-        if queued is None:
-            return 0
-        lanes = self._lanes_of(connection, rid)
-        return max((lane.read_level for lane in lanes if lane.read_turn >= queued.turn), default=0)
 
     def held(self) -> list[tuple[ConnectionId, int]]:
         """Return the connections and ids of the requests that wait for locked keys."""
@@ -363,10 +335,6 @@ class KeyOrder:
         """Return whether this node's proposer has an unfinished request of a connection on a key."""
         lane = self.lanes[connection].get(key) if connection in self.lanes else None
         return lane is not None and lane.mode == PROPOSED and lane.running > 0
-
-    def is_starting(self, message: Message) -> bool:
-        """Return whether a request is leaving its queues now."""
-        return self._starting is not None and self._starting.message is message
 
     def is_running(self, connection: ConnectionId, rid: int) -> bool:
         """Return whether a request still holds its lanes. It loses them when its connection closes."""
@@ -434,13 +402,13 @@ class KeyOrder:
             return False
         if not lane.running:
             return True
-        if queued.message[0] == WRITE_MANY:  # it is never forwarded or proposed as a whole
+        if queued.ticket.message[0] == WRITE_MANY:  # it is never forwarded or proposed as a whole
             return False
         if self.has_just_proposed(lane):
             return len(lane.queue) > 1 if queued.is_read else may_join_proposal(queued)
         if lane.mode == READING_NEARBY:  # any other request goes to the first owner, and could overtake these
             return queued.is_read and lane.turn == self.turn
-        can_share = lane.mode == PROPOSED or (lane.mode == FORWARDED and lane.hops == queued.hops)
+        can_share = lane.mode == PROPOSED or (lane.mode == FORWARDED and lane.hops == queued.ticket.hops)
         return can_share and lane.turn == self.turn
 
     def _share(self, queued: Queued, lanes: dict[bytes, Lane]) -> SharedRead | None:
@@ -459,22 +427,28 @@ class KeyOrder:
             shared = lane.shared_read = SharedRead() if next_is_read else None
         return shared
 
-    def _start(
-        self, connection: ConnectionId, queued: Queued, start: Callable[[ConnectionId, Queued, bool], None]
-    ) -> None:
+    def _start(self, queued: Queued, start: Callable[[Queued], None]) -> None:
+        """Note on a request's ticket what has run before it, and start it."""
+        ticket = queued.ticket
+        connection = ticket.connection
         lanes = self.lanes[connection]
-        self.shared_read = self._share(queued, lanes)
-        self._starting = queued
-        self.predecessors = [lanes[key].proposer for key in queued.keys if self.has_just_proposed(lanes[key])]
-        start(connection, queued, any(lanes[key].mode == FORWARDED for key in queued.keys))
-        self._starting = self.shared_read = None
-        self.predecessors = ()
+        ticket.has_waited = True
+        for key in queued.keys:
+            lane = lanes[key]
+            ticket.follows_forwarded |= lane.mode == FORWARDED
+            if self.has_just_proposed(lane):
+                ticket.predecessors = [*ticket.predecessors, lane.proposer]
+            if lane.read_turn >= queued.turn:
+                ticket.read_level = max(ticket.read_level, lane.read_level)
+        ticket.shared_read = self._share(queued, lanes)
+        start(queued)
+        ticket.shared_read = None
         self.queued_bytes -= queued.size_bytes
         for key in queued.keys:
             lane = lanes[key]
             assert lane.queue
             lane.queue.popleft()
-            lane.hops = queued.hops
+            lane.hops = ticket.hops
             if lane.queue:
                 self._ready.append((connection, key))
             elif not lane.running:

@@ -33,7 +33,7 @@ from dynacache.common.wire.requests import (
     only_reads,
 )
 from dynacache.config.coordination import CoordinationConfig
-from dynacache.core.coordinator.request.key_order import KeyOrder, Queued
+from dynacache.core.coordinator.request.key_order import Queued
 from dynacache.core.coordinator.request.origin import Origin, Sender
 from dynacache.core.coordinator.request.parse import WRITE_TIMEOUT_AT, request_id_of, timeout_of_write_ms
 from dynacache.core.events import ConnectionId, Message
@@ -99,7 +99,6 @@ class Lateness:
 
     turn: Turn
     settings: CoordinationConfig
-    key_order: KeyOrder
 
     def read_stamp(self, connection: ConnectionId, stamp: Message) -> Origin:
         """Return the origin of the requests after a stamp. Send the time if asked."""
@@ -115,10 +114,10 @@ class Lateness:
         age_ms = (self.turn.clock.last - sent_clock) >> COUNTER_BITS
         return Origin(Sender.PEER, now_s - age_ms / 1000, now_s)
 
-    def deadline_s(self, message: Message, origin: Origin | None = None) -> float:
-        """Return until when an unchecked write may be stored. Without ``origin``, it is being dispatched."""
+    def deadline_s(self, message: Message, origin: Origin | None) -> float:
+        """Return until when an unchecked write may be stored. Without ``origin``, it was sent just now."""
         now_s = self.turn.now_s
-        sender, sent_s, arrived_s = origin or self.key_order.origin or (Sender.CLIENT, now_s, now_s)
+        sender, sent_s, arrived_s = origin or (Sender.CLIENT, now_s, now_s)
         timeout_ms: float = timeout_of_write_ms(message)
         if timeout_ms <= 0:
             if sender is Sender.CLIENT:
@@ -167,8 +166,8 @@ class Lateness:
 
         Behind a large transaction, a request without a timeout starts afresh, because any forwarder keeps waiting.
         """
-        message = queued.message
-        origin = queued.origin
+        message = queued.ticket.message
+        origin = queued.arrival
         if queued.met_locks and not timeout_of_write_ms(message):
             return None
         if self.turn.now_s - origin.sent_s <= AGE_SLACK_S or not self.is_late(message, origin):

@@ -33,6 +33,7 @@ from dynacache.core.coordinator.request.namespaces import RequestParser
 from dynacache.core.coordinator.request.origin import Origin
 from dynacache.core.coordinator.request.parse import Request, timeout_of_write_ms
 from dynacache.core.coordinator.request.routing import Router
+from dynacache.core.coordinator.request.ticket import Ticket
 from dynacache.core.coordinator.transaction.acknowledgements import ITSELF
 from dynacache.core.coordinator.transaction.combined_writes import Combining, can_combine, operand_of, with_operand
 from dynacache.core.coordinator.transaction.transaction import Transaction
@@ -105,12 +106,14 @@ class Coalescer:
     gathered: dict[bytes, _KeyWrites | Forwarded] = attrs.field(factory=dict)
     """By the key as it was sent. For a key with another coordinator, the first write that was forwarded."""
 
-    def start(self, connection: ConnectionId, message: Message, request: Request, partition: int) -> None:
+    def start(self, ticket: Ticket, request: Request, partition: int) -> None:
         """Run or gather a write. It runs at once if others queue behind it, or if it is the turn's last message."""
+        connection = ticket.connection
+        message = ticket.message
         key = message[KEY_AT]
         context = self.updater.context
         order = context.key_order
-        deadline_s = self.forwarder.lateness.deadline_s(message)
+        deadline_s = self.forwarder.lateness.deadline_s(message, ticket.origin)
         received = context.turn.received
         last_messages = received[-1][1] if received else ()
         is_last = last_messages and last_messages[-1] is message
@@ -120,12 +123,12 @@ class Coalescer:
         order.begin(connection, request.rid, (key,), WRITING)
         may_gather = _may_wait(request) and key not in self.gathered and not order.lanes[connection][key].queue
         is_touch = request.operation in CHANGING_ONLY_TTL  # it only joins other writes
-        if not may_gather or is_touch or order.predecessors:
-            Single(self.updater, connection, request, partition, deadline_s).run()
+        if not may_gather or is_touch or ticket.predecessors:
+            Single(self.updater, connection, request, partition, deadline_s).run_for(ticket)
             return
         context.turn.at_end(self.flush)
         run = _Run.of(connection, message, request)
-        self.gathered[key] = _KeyWrites(partition, [run], {connection: request.rid}, order.origin, deadline_s)
+        self.gathered[key] = _KeyWrites(partition, [run], {connection: request.rid}, ticket.origin, deadline_s)
 
     def run_alone(
         self, connection: ConnectionId, sent_key: bytes, request: Request, partition: int, deadline_s: float
@@ -141,7 +144,7 @@ class Coalescer:
         self.updater.context.turn.at_end(self.flush)
         self.gathered.setdefault(key, forwarded)
 
-    def offer(self, connection: ConnectionId, message: Message, hops: int) -> bool:
+    def offer(self, connection: ConnectionId, message: Message, hops: int, origin: Origin | None) -> bool:
         """Let an unchecked request join, or else run the writes that it must follow. Return whether it has joined.
 
         The caller has checked its length and its request id.
@@ -153,15 +156,15 @@ class Coalescer:
             if writes is None:
                 return False
             if isinstance(writes, Forwarded):
-                return self._follow(writes, connection, message, hops)
-            if self._join(writes, connection, message, hops):
+                return self._follow(writes, connection, message, hops, origin)
+            if self._join(writes, connection, message, hops, origin):
                 return True
         elif kind in CHANGING_ONLY_TTL and type(key) is bytes:
             writes = self.gathered.get(key)
             if (
                 isinstance(writes, _KeyWrites)
                 and self._takes_touch(writes)
-                and self._join(writes, connection, message, hops)
+                and self._join(writes, connection, message, hops, origin)
             ):
                 return True
         elif kind in (STAMP, PING):
@@ -181,7 +184,9 @@ class Coalescer:
             if isinstance(writes, _KeyWrites):
                 self.updater.context.turn.attempt(self._run, writes)
 
-    def _follow(self, first: Forwarded, connection: ConnectionId, message: Message, hops: int) -> bool:
+    def _follow(
+        self, first: Forwarded, connection: ConnectionId, message: Message, hops: int, origin: Origin | None
+    ) -> bool:
         """Forward a request along with an earlier one of this turn, if they are similar. Return whether they were."""
         order = self.updater.context.key_order
         rid = message[RID_AT]
@@ -198,8 +203,7 @@ class Coalescer:
         if not can_combine(fields, first.message):
             return False
         fields[KEY_AT] = first.message[KEY_AT]  # with the namespace's layout
-        forwarded = self.forwarder.send_to(first.connection, connection, fields, first.timeout_ms, hops)
-        forwarded.is_read = first.is_read
+        self.forwarder.send_after(first, connection, fields, origin)
         order.begin(connection, rid, (key,), FORWARDED, first.is_read)
         return True
 
@@ -208,7 +212,9 @@ class Coalescer:
         route = self.updater.context.cluster.routes.route(writes.partition)
         return route.leads and writes.runs[0].request.level == Level.QUORUM
 
-    def _join(self, writes: _KeyWrites, connection: ConnectionId, message: Message, hops: int) -> bool:
+    def _join(
+        self, writes: _KeyWrites, connection: ConnectionId, message: Message, hops: int, origin: Origin | None
+    ) -> bool:
         """Add a write to those gathered for its key, if possible. Return whether it was added."""
         context = self.updater.context
         rid = message[RID_AT]
@@ -223,7 +229,7 @@ class Coalescer:
         # An owner that is not the first takes some writes and forwards others.
         if writes.count == 1 and self.router.has_earlier_owner(writes.partition, 0):
             return False
-        if context.key_order.origin is not writes.origin and not self._share_deadline(writes, message):
+        if origin is not writes.origin and not self._share_deadline(writes, message, origin):
             return False
         run = writes.runs[-1]
         if message[0] not in CHANGING_ONLY_TTL and can_combine(message, run.message):
@@ -244,16 +250,16 @@ class Coalescer:
             context.key_order.begin(connection, rid, (key,), WRITING)
         return True
 
-    def _share_deadline(self, writes: _KeyWrites, message: Message) -> bool:
+    def _share_deadline(self, writes: _KeyWrites, message: Message, origin: Origin | None) -> bool:
         """Let gathered writes keep the deadline of one with another origin too. Return False if it is too different."""
         timeout_ms = writes.runs[0].request.timeout_ms
         if (timeout_of_write_ms(message) or self.parser.settings.write_timeout_ms) != timeout_ms:
             return False
-        earlier_s, later_s = sorted((writes.deadline_s, self.forwarder.lateness.deadline_s(message)))
+        earlier_s, later_s = sorted((writes.deadline_s, self.forwarder.lateness.deadline_s(message, origin)))
         later_s = min(later_s, self.parser.turn.now_s + timeout_ms / 1000)
         if later_s - earlier_s > _DEADLINE_SHARE * timeout_ms / 1000:
             return False
-        writes.origin = self.forwarder.key_order.origin
+        writes.origin = origin
         writes.deadline_s = earlier_s
         return True
 
@@ -313,10 +319,6 @@ class _Coalesced(Combining):
     def only_request(self) -> Request:
         """The first write stands for all."""
         return self.writes.runs[0].request
-
-    def shares_read(self, update: Update) -> bool:
-        """The writes may have arrived on other connections, after the first one's pipeline had read the key."""
-        return False
 
     def operate(self) -> None:
         context = self.context

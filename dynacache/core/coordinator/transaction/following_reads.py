@@ -18,12 +18,13 @@ from dynacache.common.wire.messages import (
     GET,
 )
 from dynacache.core.coordinator.request.parse import Request
+from dynacache.core.coordinator.request.ticket import Ticket
 from dynacache.core.coordinator.transaction.batches import Steps
 from dynacache.core.coordinator.transaction.context import TransactionContext
 from dynacache.core.coordinator.transaction.proposals import Proposal
 from dynacache.core.coordinator.transaction.transaction import Interrupted
 from dynacache.core.coordinator.write.group import SMALL_BYTES
-from dynacache.core.events import ConnectionId, Message
+from dynacache.core.events import Message
 from dynacache.errors import DynacacheError
 
 _USUAL_FLAGS: Final = FLAG_LENGTH | FLAG_METADATA | FLAG_NO_PAYLOAD | FLAG_PRECAUTION | FLAG_UNCOUNTED
@@ -35,13 +36,13 @@ class FollowingRead(Steps):
     def __init__(
         self,
         context: TransactionContext,
-        connection: ConnectionId,
+        ticket: Ticket,
         request: Request,
         partition: int,
         read_alone: Callable[[], None],
     ) -> None:
-        level = max(request.level, *(each.level for each in context.key_order.predecessors))
-        super().__init__(context, connection, request.rid, request.key, partition, level, request.timeout_ms)
+        level = max(request.level, *(each.level for each in ticket.predecessors))
+        super().__init__(context, ticket.connection, request.rid, request.key, partition, level, request.timeout_ms)
         self._request = request
         self._read_alone = read_alone
 

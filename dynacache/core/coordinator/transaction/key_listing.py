@@ -17,6 +17,7 @@ from dynacache.common.wire.requests import RID_AT, build
 from dynacache.core.coordinator.read.scan import Page
 from dynacache.core.coordinator.request.forward import Forwarder
 from dynacache.core.coordinator.request.parse import Request
+from dynacache.core.coordinator.request.ticket import Ticket
 from dynacache.core.coordinator.transaction.acknowledgements import ITSELF
 from dynacache.core.coordinator.transaction.programs import KeyPage, KeyQuery
 from dynacache.core.coordinator.transaction.transaction import Transaction
@@ -132,7 +133,7 @@ class PeerPages:
         request[RID_AT] = context.acknowledgements.expect(partial(self._fetched, query))
         self._is_fetching = True
         try:
-            self.forwarder.forward(ITSELF, request, transaction.timeout_ms, hops=0)
+            self.forwarder.forward(Ticket(ITSELF, request), request, transaction.timeout_ms)
         except DynacacheError as error:
             context.turn.fail(ITSELF, request[RID_AT], error)
 

@@ -34,6 +34,7 @@ from dynacache.common.wire.messages import (
 from dynacache.common.wire.patterns import PATTERN_LIMIT_BYTES, literal_prefix
 from dynacache.common.wire.requests import ACCUMULATING, IN_BATCH, RID_AT, build, field_of, fields_of
 from dynacache.core.coordinator.push.channels import Channels
+from dynacache.core.coordinator.request.ticket import Ticket
 from dynacache.core.coordinator.transaction.transaction import Interrupted
 from dynacache.core.datatypes.members import NotYet
 from dynacache.core.events import Message
@@ -263,7 +264,7 @@ class Scope:
     def publish(self) -> None:
         """Deliver the messages."""
         for message in self.messages:
-            self.program.channels.publish(NO_CLIENT, message, 0)
+            self.program.channels.publish(Ticket(NO_CLIENT, message))
 
     def note_refusal(self, error: TooLarge) -> None:
         """Keep what the program itself has refused. A token cannot have a key reported that it does not cover."""

@@ -32,6 +32,7 @@ from dynacache.common.wire.replies import Done
 from dynacache.common.wire.requests import fields_of
 from dynacache.common.wire.rows import build
 from dynacache.config.coordination import CoordinationConfig
+from dynacache.core.coordinator.request.ticket import Ticket
 from dynacache.core.events import ConnectionId, Message
 from dynacache.core.metadata.catalogue import Entry
 from dynacache.core.node.catalogue.acknowledgements import Finished
@@ -112,11 +113,11 @@ class Invalidator:
     log: InvalidationLog = attrs.field(factory=InvalidationLog)
     _next_start_s: float = 0.0
 
-    def serve(self, connection: ConnectionId, message: Message, hops: int = 0) -> None:
+    def serve(self, ticket: Ticket) -> None:
         """Serve INVALIDATE. Raises ``DynacacheError`` with nothing changed."""
-        request_id = message[1]
-        request = parse_invalidation(message, self.settings)
-        self.start(request, partial(self._reply, connection, request_id))
+        request_id = ticket.message[1]
+        request = parse_invalidation(ticket.message, self.settings)
+        self.start(request, partial(self._reply, ticket.connection, request_id))
 
     def start(self, request: Invalidation, finished: Finished) -> None:
         """Begin an invalidation, and call ``finished`` once. Raises ``DynacacheError`` with nothing changed."""

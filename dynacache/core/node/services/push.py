@@ -13,6 +13,7 @@ from dynacache.core.coordinator.push.channels import Channels
 from dynacache.core.coordinator.push.key_events import KeyEvents
 from dynacache.core.coordinator.push.notifications import Notifier
 from dynacache.core.coordinator.push.subscriptions import Subscriptions
+from dynacache.core.coordinator.request.ticket import Ticket
 from dynacache.core.events import ConnectionId, Message
 from dynacache.core.metadata.catalogue import Catalogue
 from dynacache.core.metadata.namespaces import Namespaces
@@ -90,11 +91,11 @@ class Push:
             "near_caches": len(self.changes),
         }
 
-    def _poll(self, connection: ConnectionId, message: Message, hops: int) -> None:
-        self._kind_of(message).poll(connection, message, hops)
+    def _poll(self, ticket: Ticket) -> None:
+        self._kind_of(ticket.message).poll(ticket)
 
-    def _unsubscribe(self, connection: ConnectionId, message: Message, hops: int) -> None:
-        self._kind_of(message).unsubscribe(connection, message, hops)
+    def _unsubscribe(self, ticket: Ticket) -> None:
+        self._kind_of(ticket.message).unsubscribe(ticket)
 
     def _kinds(self) -> tuple[Subscriptions[Any], ...]:
         return self.key_events, self.channels, self.changes

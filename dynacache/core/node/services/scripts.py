@@ -14,6 +14,7 @@ from dynacache.common.wire.peers import ScriptsReply, ScriptsRequest, unnumbered
 from dynacache.common.wire.replies import Result
 from dynacache.common.wire.requests import fields_of
 from dynacache.common.wire.rows import build, unpack
+from dynacache.core.coordinator.request.ticket import Ticket
 from dynacache.core.events import ConnectionId, Message
 from dynacache.core.node.peers.members import Members
 from dynacache.core.node.peers.requests import PeerRequests
@@ -58,17 +59,17 @@ class ScriptSharing:
     peer_requests: PeerRequests
     timeout_ms: int
 
-    def serve(self, connection: ConnectionId, message: Message, hops: int) -> None:
+    def serve(self, ticket: Ticket) -> None:
         """Serve a client. Raises InvalidRequest."""
-        request_id = message[1]
-        action, argument = fields_of(message)
+        request_id = ticket.message[1]
+        action, argument = fields_of(ticket.message)
         found = self._apply(action, argument)
         peers = [peer for peer in self.members.peers if self.members.cluster.links.usable(peer)]
 
         def finish(text: bytes | None) -> None:
             if text is not None and found is None:
                 self._apply("load", text)
-            self.members.turn.effects.send(connection, build(Result, rid=request_id, result=text))
+            self.members.turn.effects.send(ticket.connection, build(Result, rid=request_id, result=text))
 
         if found is not None or not peers:
             finish(found)

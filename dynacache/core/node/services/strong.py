@@ -16,6 +16,7 @@ from dynacache.config import Config
 from dynacache.core.coordinator.dispatch.dispatcher import Handler
 from dynacache.core.coordinator.request.forward import Forwarder
 from dynacache.core.coordinator.request.routing import Router
+from dynacache.core.coordinator.request.ticket import Ticket
 from dynacache.core.coordinator.transaction.programs import Programs
 from dynacache.core.events import ConnectionId, Message
 from dynacache.core.metadata.namespaces import Namespaces
@@ -99,22 +100,22 @@ class Strong:
     def client_handlers(self, scan: Handler, invalidate: Handler) -> dict[int, Handler]:
         """Return the handlers for requests without a key of their own, given those for other namespaces."""
 
-        def serve_scan(connection: ConnectionId, message: Message, hops: int) -> None:
-            prefix = field_of(message, "prefix")
+        def serve_scan(ticket: Ticket) -> None:
+            prefix = field_of(ticket.message, "prefix")
             may_name_namespace = type(prefix) is bytes and len(prefix) > 2
             if may_name_namespace and self.namespaces.named(namespace_of(prefix)).is_strong:
-                self.service.scan(connection, message)
+                self.service.scan(ticket.connection, ticket.message)
             else:
-                scan(connection, message, hops)
+                scan(ticket)
 
-        def serve_invalidate(connection: ConnectionId, message: Message, hops: int) -> None:
-            name = field_of(message, "namespace")
+        def serve_invalidate(ticket: Ticket) -> None:
+            name = field_of(ticket.message, "namespace")
             if type(name) is bytes and name:
                 self.namespaces.require_known()
                 if self.namespaces.named(name.decode(errors="replace")).is_strong:
-                    self._invalidate(connection, message)
+                    self._invalidate(ticket.connection, ticket.message)
                     return
-            invalidate(connection, message, hops)
+            invalidate(ticket)
 
         return {LOCK: self.service.lock, SCAN: serve_scan, INVALIDATE: serve_invalidate}
 

@@ -35,6 +35,7 @@ from dynacache.core.coordinator.push.key_events import (
     Subscription,
 )
 from dynacache.core.coordinator.push.subscriptions import BATCH_LIMIT_COUNT, IDLE_LIMIT_S
+from dynacache.core.coordinator.request.ticket import Ticket
 from dynacache.core.events import Disconnected
 from dynacache.errors import InvalidRequest, Overloaded
 from dynacache.types import KeyChange
@@ -128,11 +129,11 @@ def test_a_connected_subscriber_is_never_displaced(steps: list[tuple[int | None,
             events.disconnected(connection)
             places = {each: None if by == connection else by for each, by in places.items()}
         elif kind == UNSUBSCRIBE:
-            events.unsubscribe(connection, (kind, 7, number), 0)
+            events.unsubscribe(Ticket(connection, (kind, 7, number)))
             assert turn.sent[-1] == (connection, (DONE, 7, number in places))
             places.pop(number, None)
         elif kind == EVENTS:
-            events.poll(connection, (kind, 7, number, 0, 9_000), 0)
+            events.poll(Ticket(connection, (kind, 7, number, 0, 9_000)))
             if number in places:
                 del places[number]
                 places[number] = connection
@@ -143,9 +144,9 @@ def test_a_connected_subscriber_is_never_displaced(steps: list[tuple[int | None,
             with patch("dynacache.core.coordinator.push.key_events.SUBSCRIPTIONS_LIMIT", 3):
                 if number not in places and len(places) == 3 and not away:
                     with pytest.raises(Overloaded, match="3 clients already subscribe"):
-                        events.subscribe(connection, (kind, 7, b"", 15, number), 0)
+                        events.subscribe(Ticket(connection, (kind, 7, b"", 15, number)))
                     continue
-                events.subscribe(connection, (kind, 7, b"", 15, number), 0)
+                events.subscribe(Ticket(connection, (kind, 7, b"", 15, number)))
             assert turn.sent[-1] == (connection, (SUBSCRIBED, 7, number))
             if number not in places:
                 if len(places) == 3:

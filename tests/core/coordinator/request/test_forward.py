@@ -15,6 +15,7 @@ from dynacache.common.wire.messages import (
     SET,
     VALUE,
 )
+from dynacache.core.coordinator.request.ticket import Ticket
 from dynacache.core.redis.native import NUMBERS
 from dynacache.errors import ConnectionLost, NotEnoughReplicas, NotReady, error_from_code
 from dynacache.types import Level
@@ -107,8 +108,9 @@ def test_forwarding_does_not_loop() -> None:
     cluster = FakeCluster(5)
     outsider = cluster.nodes[_outsider(cluster)]
     hops = outsider.config.coordination.forward_hops
+    message = [GET, 1, KEY, Level.QUORUM]
     with pytest.raises(NotReady, match="forwarded 2 times"):
-        outsider.forwarder.forward(1, [GET, 1, KEY, Level.QUORUM], 100, hops)
+        outsider.forwarder.forward(Ticket(1, message, hops), message, 100)
 
 
 def test_no_reachable_node_is_a_definite_error() -> None:
