@@ -21,8 +21,10 @@ from dynacache.common.versioning.hybrid_clock import timestamp_at
 from dynacache.common.wire.marker_names import FLUSH
 from dynacache.core.admission.reply_sizes import ReplySizes
 from dynacache.core.coordinator.dispatch.fast_path import FastPath
+from dynacache.core.coordinator.dispatch.forwarded_updates import ForwardedUpdates
 from dynacache.core.coordinator.dispatch.plain_fills import PlainFills
 from dynacache.core.coordinator.read.local import LocalReader
+from dynacache.core.coordinator.read.reader import Reader
 from dynacache.core.coordinator.write import replica
 from dynacache.core.node.services.direct_reads import DirectReads
 from dynacache.core.redis.inline import InlineCommands
@@ -98,6 +100,12 @@ def read_cases(cluster, cache, http, redis):
         session.set(f"field{number}", "v" * 20)
     redis_gets = pipeline(cluster, redis, [(b"GET", key) for key in KEYS[:16]], b"$512")
     http_get = partial(exchange, cluster, http, request("GET /api/v1/cache/text"), b"HTTP/1.1 200", 1)
+
+    def quorum_gets():
+        with cache.pipeline() as batch:
+            for key in KEYS[:16]:
+                batch.get(key, level="quorum")
+
     no_python = [(DirectReads, "read", lambda *_: None), (LocalReader, "get", lambda *_: None)]
     no_direct = no_python + no_loop(cluster)
     return {
@@ -107,6 +115,7 @@ def read_cases(cluster, cache, http, redis):
         "direct read of a hash": (session.get_all, no_python),
         "compiled loop": (redis_gets, no_loop(cluster)),
         "plain quorum get": (partial(cache.get, "text", level="quorum"), [(FastPath, "get", lambda *_: False)]),
+        "comparison with one peer": (quorum_gets, [(Reader, "_one_more_is_enough", lambda *_: False)]),
         "HTTP shortcuts": (http_get, [(Shortcuts, "start", lambda *_: None), *no_loop(cluster)]),
     }
 
@@ -183,9 +192,11 @@ def forwarded_cases(cluster, cache, http, redis):
     remote = [key for key in KEYS if not view.routes.route(partition_of_key(key, view.partition_shift)).is_owner]
     cache.set(remote[0], VALUE)
     get = pipeline(cluster, redis, [(b"GET", remote[0])], b"$512")
+    increments = pipeline(cluster, redis, [(b"INCR", remote[1])] * 16, b":")
     not_relayed = partial(without_loop, cluster, get)
     return {
         "relayed get": (get, no_loop(cluster)),
+        "following updates": (increments, [(ForwardedUpdates, "follow", lambda *_: False)]),
         "unreserved get": (not_relayed, [(ReplySizes, "is_elsewhere", lambda *_: False)]),
     }
 

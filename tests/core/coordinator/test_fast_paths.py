@@ -26,8 +26,8 @@ from dynacache.common.wire.messages import (
     USER_KEY_LIMIT_BYTES,
 )
 from dynacache.core.coordinator.dispatch.fast_path import FastPath
+from dynacache.core.coordinator.dispatch.forwarded_updates import ForwardedUpdates
 from dynacache.core.coordinator.request.forward import Forwarder
-from dynacache.core.coordinator.transaction.coalescing import Coalescer
 from dynacache.core.coordinator.write.quorum import Quorum
 from dynacache.core.coordinator.write.replica import Replica
 from dynacache.core.datatypes import counter, reading
@@ -186,7 +186,7 @@ def history_of_forwards(seed):
 @pytest.mark.parametrize("seed", range(3))
 def test_updates_that_follow_a_forwarded_one_get_the_same_replies(seed) -> None:
     replies, followers = history_of_forwards(seed)
-    with patch.object(Coalescer, "_follow", return_value=False):
+    with patch.object(ForwardedUpdates, "follow", return_value=False):
         assert history_of_forwards(seed) == (replies, 0)
     assert followers > 0
 

@@ -9,7 +9,7 @@ cdef Py_ssize_t ARGUMENTS_AT, DELTA_AT, KEY_AT, RID_AT, USER_KEY_LIMIT_BYTES, _C
 cdef class Updates:
     cdef object _fast_path, _coalescer, _turn, _cluster, _key_order, _forwarder
     cdef Additions _additions
-    cdef dict _plans
+    cdef dict _forwarded, _plans
     cdef bint has_begun
     cdef set created
 

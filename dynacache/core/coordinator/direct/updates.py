@@ -27,10 +27,10 @@ from dynacache.core.coordinator.direct.additions import (
     UpdatePlan,
 )
 from dynacache.core.coordinator.direct.runs import VALUE_LIMIT_BYTES
-from dynacache.core.coordinator.dispatch.fast_path import PLANS_LIMIT, FastPath
+from dynacache.core.coordinator.dispatch.dispatcher import Dispatcher
+from dynacache.core.coordinator.dispatch.fast_path import PLANS_LIMIT
 from dynacache.core.coordinator.request.origin import Origin
 from dynacache.core.coordinator.request.ticket import Ticket
-from dynacache.core.coordinator.transaction.coalescing import Coalescer
 from dynacache.core.datatypes.additions import ADDING
 from dynacache.core.events import ConnectionId
 from dynacache.core.runtime.routes import Route
@@ -55,9 +55,10 @@ class Updates:
     created: set[bytes]
     """The keys whose creation `take` has begun. Its caller empties this when it sends their reads."""
 
-    def __init__(self, fast_path: FastPath, coalescer: Coalescer, additions: Additions) -> None:
-        self._fast_path = fast_path
-        self._coalescer = coalescer
+    def __init__(self, dispatcher: Dispatcher, additions: Additions) -> None:
+        fast_path = self._fast_path = dispatcher.fast_path
+        self._coalescer = dispatcher.coalescer
+        self._forwarded = dispatcher.forwarded_updates.first
         self._additions = additions
         self._turn = fast_path.writer.turn
         self._cluster = fast_path.cluster
@@ -138,7 +139,9 @@ class Updates:
         if len(message) <= DELTA_AT or type(message[RID_AT]) is not int:
             return None
         key = message[KEY_AT]
-        if type(key) is not bytes or key in self._coalescer.gathered or not 0 < len(key) <= USER_KEY_LIMIT_BYTES:
+        if type(key) is not bytes or not 0 < len(key) <= USER_KEY_LIMIT_BYTES:
+            return None
+        if key in self._coalescer.gathered or key in self._forwarded:
             return None
         options = _options_of(message, min(VALUE_LIMIT_BYTES, self._turn.value_limit_bytes))
         if options is None or key in self._key_order.lanes.get(connection, ()) or not fast_paths.enabled:

@@ -49,6 +49,7 @@ from dynacache.common.wire.requests import (
 from dynacache.config.coordination import CoordinationConfig
 from dynacache.core.coordinator.dispatch.batches import Batcher, StrongHandler
 from dynacache.core.coordinator.dispatch.fast_path import FastPath
+from dynacache.core.coordinator.dispatch.forwarded_updates import ForwardedUpdates
 from dynacache.core.coordinator.dispatch.many import ManyWriter
 from dynacache.core.coordinator.dispatch.plain_fills import PlainFills
 from dynacache.core.coordinator.local.store import LocalStore
@@ -125,6 +126,7 @@ class Dispatcher:
     """Sends the additions that this has stored, before the state under which they were taken can change."""
     batcher: Batcher = attrs.field(init=False)
     coalescer: Coalescer = attrs.field(init=False)
+    forwarded_updates: ForwardedUpdates = attrs.field(init=False)
     fast_path: FastPath = attrs.field(init=False)
     parser: RequestParser = attrs.field(init=False)
     lateness: Lateness = attrs.field(init=False)
@@ -142,7 +144,8 @@ class Dispatcher:
             parser=self.parser,
             strong=self.strong,
         )
-        self.coalescer = Coalescer(self.updater, self.forwarder, self.router, self.parser)
+        self.coalescer = Coalescer(self.updater, self.lateness, self.router, self.parser)
+        self.forwarded_updates = ForwardedUpdates(self.forwarder)
         fill_limits = self.updater.context.operations.fill_limits
         self.fast_path = FastPath(
             cluster=self.cluster,
@@ -207,7 +210,9 @@ class Dispatcher:
                         crowded = self.crowded_keys(messages) if crowded is None else crowded
                         if self.serve_update(connection, message, hops, origin, crowded):
                             continue
-                    may_wait = connection in lanes or (gathered and kind in ACCUMULATING)
+                    may_wait = connection in lanes or (
+                        kind in ACCUMULATING and (gathered or self.forwarded_updates.first)
+                    )
                     if may_wait and self._waits(connection, message, hops, origin):
                         continue
                 ticket = Ticket(connection, message, hops, origin)
@@ -229,6 +234,8 @@ class Dispatcher:
         if len(message) < 3 or type(message[RID_AT]) is not int:
             return False
         if self.coalescer.gathered and self.coalescer.offer(connection, message, hops, origin):
+            return True
+        if self.forwarded_updates.first and self.forwarded_updates.follow(connection, message, hops, origin):
             return True
         lanes = self.key_order.lanes.get(connection)
         if lanes is None:
@@ -314,7 +321,7 @@ class Dispatcher:
         forwarded.on_reply = on_reply
         self.key_order.begin(connection, rid, (sent_key,), READING_NEARBY if is_near else FORWARDED, forwarded.is_read)
         if kind in ACCUMULATING and forwarded.connection != LOOPBACK:  # or it would follow itself
-            self.coalescer.note_forward(sent_key, forwarded)
+            self.forwarded_updates.note(sent_key, forwarded)
 
     def _reads_nearby(self, ticket: Ticket) -> bool:
         if ticket.follows_forwarded or not only_reads(ticket.message):

@@ -27,8 +27,8 @@ from dynacache.common.wire.messages import (
     STAMP,
 )
 from dynacache.common.wire.requests import ACCUMULATING, CHANGING_ONLY_TTL, KEY_AT, RID_AT, keys_of, only_reads
-from dynacache.core.coordinator.request.forward import Forwarded, Forwarder
-from dynacache.core.coordinator.request.key_order import FORWARDED, WRITING
+from dynacache.core.coordinator.request.key_order import WRITING
+from dynacache.core.coordinator.request.lateness import Lateness
 from dynacache.core.coordinator.request.namespaces import RequestParser
 from dynacache.core.coordinator.request.origin import Origin
 from dynacache.core.coordinator.request.parse import Request, timeout_of_write_ms
@@ -100,11 +100,11 @@ class Coalescer:
     """The gathered writes of one node."""
 
     updater: Updater
-    forwarder: Forwarder
+    lateness: Lateness
     router: Router
     parser: RequestParser
-    gathered: dict[bytes, _KeyWrites | Forwarded] = attrs.field(factory=dict)
-    """By the key as it was sent. For a key with another coordinator, the first write that was forwarded."""
+    gathered: dict[bytes, _KeyWrites] = attrs.field(factory=dict)
+    """By the key as it was sent."""
 
     def start(self, ticket: Ticket, request: Request, partition: int) -> None:
         """Run or gather a write. It runs at once if others queue behind it, or if it is the turn's last message."""
@@ -113,7 +113,7 @@ class Coalescer:
         key = message[KEY_AT]
         context = self.updater.context
         order = context.key_order
-        deadline_s = self.forwarder.lateness.deadline_s(message, ticket.origin)
+        deadline_s = self.lateness.deadline_s(message, ticket.origin)
         received = context.turn.received
         last_messages = received[-1][1] if received else ()
         is_last = last_messages and last_messages[-1] is message
@@ -139,11 +139,6 @@ class Coalescer:
         if not single.has_passed:
             self.updater.context.key_order.begin(connection, request.rid, (sent_key,), WRITING)
 
-    def note_forward(self, key: bytes, forwarded: Forwarded) -> None:
-        """Let this turn's similar writes to a key follow a forwarded one without being checked and routed here."""
-        self.updater.context.turn.at_end(self.flush)
-        self.gathered.setdefault(key, forwarded)
-
     def offer(self, connection: ConnectionId, message: Message, hops: int, origin: Origin | None) -> bool:
         """Let an unchecked request join, or else run the writes that it must follow. Return whether it has joined.
 
@@ -155,14 +150,12 @@ class Coalescer:
             writes = self.gathered.get(key)
             if writes is None:
                 return False
-            if isinstance(writes, Forwarded):
-                return self._follow(writes, connection, message, hops, origin)
             if self._join(writes, connection, message, hops, origin):
                 return True
         elif kind in CHANGING_ONLY_TTL and type(key) is bytes:
             writes = self.gathered.get(key)
             if (
-                isinstance(writes, _KeyWrites)
+                writes is not None
                 and self._takes_touch(writes)
                 and self._join(writes, connection, message, hops, origin)
             ):
@@ -171,7 +164,7 @@ class Coalescer:
             return False
         for key in keys_of(message) or list(self.gathered):
             writes = self.gathered.get(key)
-            if isinstance(writes, _KeyWrites) and connection in writes.lane_rids:
+            if writes is not None and connection in writes.lane_rids:
                 del self.gathered[key]
                 self._run(writes)
         return False
@@ -181,31 +174,7 @@ class Coalescer:
         gathered = list(self.gathered.values())
         self.gathered.clear()
         for writes in gathered:
-            if isinstance(writes, _KeyWrites):
-                self.updater.context.turn.attempt(self._run, writes)
-
-    def _follow(
-        self, first: Forwarded, connection: ConnectionId, message: Message, hops: int, origin: Origin | None
-    ) -> bool:
-        """Forward a request along with an earlier one of this turn, if they are similar. Return whether they were."""
-        order = self.updater.context.key_order
-        rid = message[RID_AT]
-        key = message[KEY_AT]
-        lanes = order.lanes.get(connection)
-        lane = lanes.get(key) if lanes else None
-        if lane is not None:
-            was_just_forwarded = lane.mode == FORWARDED and lane.turn == order.turn and not lane.queue
-            if hops or not was_just_forwarded:
-                return False
-        if hops != first.hops:
-            return False
-        fields = list(message)
-        if not can_combine(fields, first.message):
-            return False
-        fields[KEY_AT] = first.message[KEY_AT]  # with the namespace's layout
-        self.forwarder.send_after(first, connection, fields, origin)
-        order.begin(connection, rid, (key,), FORWARDED, first.is_read)
-        return True
+            self.updater.context.turn.attempt(self._run, writes)
 
     def _takes_touch(self, writes: _KeyWrites) -> bool:
         """Return whether a touch may join and share one read. If that failed, so would the writes that need none."""
@@ -255,7 +224,7 @@ class Coalescer:
         timeout_ms = writes.runs[0].request.timeout_ms
         if (timeout_of_write_ms(message) or self.parser.settings.write_timeout_ms) != timeout_ms:
             return False
-        earlier_s, later_s = sorted((writes.deadline_s, self.forwarder.lateness.deadline_s(message, origin)))
+        earlier_s, later_s = sorted((writes.deadline_s, self.lateness.deadline_s(message, origin)))
         later_s = min(later_s, self.parser.turn.now_s + timeout_ms / 1000)
         if later_s - earlier_s > _DEADLINE_SHARE * timeout_ms / 1000:
             return False

@@ -116,7 +116,7 @@ class DirectWrites:
         self._runs = Runs(fast_path)
         self.flights = Flights(fast_path.writer, reads.key_order)
         self.additions = Additions(dispatcher.updater, dispatcher.lateness, self.flights, self._may_add)
-        self._updates = Updates(fast_path, dispatcher.coalescer, self.additions)
+        self._updates = Updates(dispatcher, self.additions)
         dispatcher.serve_update = self._updates.serve
         dispatcher.crowded_keys = crowded_keys
         dispatcher.send_additions = self.send_all
