@@ -7,7 +7,7 @@ from dynacache.core.coordinator.local.store import LocalStore
 from dynacache.core.coordinator.read import operation
 from dynacache.core.coordinator.read.keys_in_use import KeysInUse
 from dynacache.core.coordinator.read.operation import ReadOperation
-from dynacache.core.coordinator.transaction import transaction
+from dynacache.core.coordinator.transaction import attempt
 from dynacache.core.storage.refill import Refill
 from sim.directed.script import Script
 from sim.recording.history import OperationKind
@@ -110,7 +110,7 @@ BUGS = (
         "a TTL is extended although the write that replaces the value may expire without a tombstone",
         (
             Patch(operation, "marked", lambda _: lambda record: record),
-            Patch(transaction, "lacks_mark", lambda _: lambda record: False),
+            Patch(attempt, "lacks_mark", lambda _: lambda record: False),
         ),
         lambda: _cut_off_during_touches(True), _has_touch_before_partition,
     ),

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from typing import Any
 
-from dynacache.core.coordinator.transaction import transaction
+from dynacache.core.coordinator.transaction import attempt
 from dynacache.core.coordinator.transaction.ballots import Ballot, Outcome
 from dynacache.core.coordinator.write.votes import Voter
 from sim.directed.decided_races import races_of_two_coordinators
@@ -32,7 +32,7 @@ BUGS = (
     Bug(
         "a pop needs no votes", "I41",
         "two coordinators each pop the same element from their own replica",
-        (Patch(transaction, "has_one_winner", _but_for_collections),), races_of_two_coordinators, _has_races,
+        (Patch(attempt, "has_one_winner", _but_for_collections),), races_of_two_coordinators, _has_races,
     ),
     Bug(
         "a loser is stored", "I41",

@@ -17,11 +17,11 @@ import attrs
 from dynacache.common.namespaces.names import is_colocated
 from dynacache.core.coordinator.request.forward import Forwarder, keep_waiting
 from dynacache.core.coordinator.request.parse import Request
+from dynacache.core.coordinator.transaction.attempt import Interrupted
 from dynacache.core.coordinator.transaction.batches import ProgramTransaction, WorkingCopyScope
 from dynacache.core.coordinator.transaction.context import TransactionContext
 from dynacache.core.coordinator.transaction.key_listing import PeerPages
 from dynacache.core.coordinator.transaction.programs import FixedInputs, KeyPage, KeyQuery, Program
-from dynacache.core.coordinator.transaction.transaction import Interrupted
 from dynacache.core.coordinator.transaction.update import Update
 from dynacache.core.events import ConnectionId, Message
 from dynacache.core.runtime.jobs import Deadline, Job, Pause

@@ -35,7 +35,7 @@ from dynacache.common.wire.patterns import PATTERN_LIMIT_BYTES, literal_prefix
 from dynacache.common.wire.requests import ACCUMULATING, IN_BATCH, RID_AT, build, field_of, fields_of
 from dynacache.core.coordinator.push.channels import Channels
 from dynacache.core.coordinator.request.ticket import Ticket
-from dynacache.core.coordinator.transaction.transaction import Interrupted
+from dynacache.core.coordinator.transaction.attempt import Interrupted
 from dynacache.core.datatypes.members import NotYet
 from dynacache.core.events import Message
 from dynacache.core.runtime.jobs import run_at_once
