@@ -47,7 +47,7 @@ smoke: (each "fmt-check lint")
     @echo "  Four simulated clusters kept their guarantees under random faults."
 
 # Tests that open sockets or start processes.
-outside := "tests/cli tests/processes tests/soak tests/client/io tests/server"
+outside := "tests/cli tests/processes tests/soak tests/client/io tests/caching/io tests/server"
 
 # Run the quick tests, or pass the arguments to pytest.
 test *arguments:

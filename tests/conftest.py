@@ -9,12 +9,15 @@ import gc
 import os
 import re
 import shutil
+import socket
 from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, settings
 
 from dynacache.cli.harness import processes
+from dynacache.client.io.monitor import Monitor
+from dynacache.client.io.pinger import Prober
 from dynacache.common.extensions import loading
 
 pytest_plugins = ["pytester", "tests.cpu_times", "tests.early_failures", "tests.sample", "tests.smoke"]
@@ -144,3 +147,20 @@ def chromium_paths(missing) -> tuple[str, str]:
     browser, driver = shutil.which("chromium"), shutil.which("chromedriver")
     reason = "Chromium is not installed (Debian: apt-get install chromium chromium-driver)"
     return (browser, driver) if browser and driver else missing("chromium", reason)
+
+
+@pytest.fixture
+def without_probes(monkeypatch):
+    """For tests that count or script a node's requests and connections after a failure."""
+    monkeypatch.setattr(Prober, "send", lambda *_: None)
+    monkeypatch.setattr(Monitor, "suspect", lambda *_: None)
+
+
+@pytest.fixture
+def unused_addresses() -> list[str]:
+    """Two loopback addresses where nothing listens."""
+    sockets = [socket.create_server(("127.0.0.1", 0)) for _ in range(2)]
+    addresses = [f"127.0.0.1:{one.getsockname()[1]}" for one in sockets]
+    for one in sockets:
+        one.close()
+    return addresses

@@ -129,6 +129,7 @@ def write_cases(cluster, cache, http, redis):
     no_first_cell = [(fast_paths, "enabled", False)]
     no_first_cell += [(each, "is_first_write", lambda _: False) for each in (replica, overwrites)]
     no_direct_write = [(server.node.direct_writes, "log", NoDirectWrites()) for server in servers]
+    only_in_turns = [(server.loop, "backlog_until_s", math.inf) for server in servers]
     no_updates = [(server.node.dispatcher, "serve_update", lambda *_: False) for server in servers]
 
     def first_overwrites():
@@ -146,8 +147,8 @@ def write_cases(cluster, cache, http, redis):
         "dominance": (first_overwrites, [(packed, "dominating", lambda *_: None)]),
         "successors": (increment, [(overwrites, "successor", lambda *_: None)]),
         "first cell": (lambda: cache.increment(next(new_keys), ttl=60), no_first_cell),
-        "direct additions": (redis_increments, no_updates),
-        "addition between turns": (increment, [(server.loop, "backlog_until_s", math.inf) for server in servers]),
+        "direct additions": (redis_increments, no_updates + only_in_turns),
+        "addition between turns": (increment, only_in_turns),
         "inside functions": (partial(cache.hash("hash").set, "field", VALUE), [(fast_paths, "enabled", False)]),
         "inline Redis commands": (redis_increments, [(InlineCommands, "start", lambda *_: 0)]),
     }
@@ -212,7 +213,8 @@ def marker_cases(cluster, cache, http, redis):
         invalidation = server.node.engine.invalidation
         invalidation.markers.raise_to(FLUSH, b"", b"", timestamp_at(cluster.now.wall_ms - 60_000))
         invalidation.active = True
-    return {"age and tags": (partial(cache.increment, "count"), [(markers, "age_and_tags", lambda _: (0, []))])}
+    cache.increment("count")
+    return {"age and tags": (partial(cache.get, "count"), [(markers, "age_and_tags", lambda _: (0, []))])}
 
 
 def measure(node_count, cases_of, rounds):
