@@ -350,9 +350,9 @@ class Dispatcher:
             return
         connection = ticket.connection
         message = ticket.message
-        key = message[KEY_AT]
         is_read = only_reads(message)
         request, partition = self._parse(message, namespace, ticket.hops, is_read=is_read)
+        key = message[KEY_AT]
         if is_read and ticket.predecessors:
             self.key_order.begin(connection, request.rid, (key,), READING)
             read_alone = partial(self._run, ticket, request, partition, is_read=True)
