@@ -119,3 +119,9 @@ class Local(OpenHost):
 
     def authorize_listening(self, client, channels, patterns):
         return None
+
+    def slow_requests(self, client):
+        return []
+
+    def clear_slow_log(self, client):
+        return None
