@@ -252,13 +252,25 @@ def test_attrs_can_name_a_class_without_an_annotation(plain, declared):
     assert plain.get("k", type=order) == order([Invoice("paid")])
 
 
-@pytest.mark.parametrize("depth", [300, 2000])
-def test_a_type_that_is_nested_too_deeply_is_refused(plain, depth):
+def nested_lists(depth):
     annotation = User
     for _ in range(depth):
         annotation = list[annotation]
+    return annotation
+
+
+def test_a_type_that_is_nested_too_deeply_is_refused(plain):
     with pytest.raises(InvalidRequest, match="nested too deeply"):
-        plain.get("k", type=annotation)
+        plain.get("k", type=nested_lists(2000))
+
+
+def test_a_type_near_the_recursion_limit_works_or_is_refused(plain):
+    """Which of the two depends on the version of Python."""
+    try:
+        outcome = plain.get("k", "missing", type=nested_lists(300))
+    except InvalidRequest as error:
+        outcome = str(error)
+    assert outcome in ("missing", "type: it is nested too deeply")
 
 
 @dataclasses.dataclass

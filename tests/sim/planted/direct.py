@@ -74,6 +74,14 @@ def _stalled_disks() -> Scenario:
     return script.scenario(9.0)
 
 
+def _without_transaction(original: Callable[..., Any]) -> Callable[..., Any]:
+    def transaction_of(self: Additions, additions: Any) -> Any:
+        _, answer = original(self, additions)
+        return None, answer
+
+    return transaction_of
+
+
 def _incremented_after_a_missed_delete() -> Scenario:
     """The first owner has not yet noticed that its link to the second is broken."""
     script = steady(_SEED, carried_ttls=True, replica_timeout_ms=50)
@@ -101,9 +109,9 @@ def _keeps_its_place(original: Callable[..., None]) -> Callable[..., None]:
 
 def _forgets_get(broken: Promotion, original: Callable[..., Pending]) -> Callable[..., Pending]:
     def promoted(self: Relayed, cause: Promotion) -> Pending:
+        request = original(self, cause)
         if cause is not broken:
-            return original(self, cause)
-        del self.forwarder.relayed[self.client]
+            return request
         forgotten = self.forwarder.in_flight.pending[self.request_id] = Pending()
         return forgotten
 
@@ -133,7 +141,7 @@ BUGS = (
     Bug(
         "a direct addition is not corrected", "I1",
         "a promoted flight has no transaction for its increment, so a replica's report of a missed delete is ignored",
-        (Patch(Additions, "_transaction_of", lambda _: lambda *_: None),),
+        (Patch(Additions, "_transaction_of", _without_transaction),),
         _incremented_after_a_missed_delete, _writes_directly,
     ),
     Bug(

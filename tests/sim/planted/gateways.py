@@ -138,10 +138,6 @@ def _blocked_in_vain() -> Scenario:
     return script.scenario(5.0)
 
 
-def _never_drawn(scenario: Scenario) -> bool:
-    return False
-
-
 def _has_redis(scenario: Scenario) -> bool:
     return bool(scenario.options.redis_per_s)
 
@@ -181,17 +177,17 @@ BUGS = (
     Bug(
         "every rename wins", "I42",
         "a RENAME answers OK although a rival has taken its source",
-        (Patch(key_copies._KeyMove, "take", _always_wins),), races_of_moves, _never_drawn,
+        (Patch(key_copies._KeyMove, "take", _always_wins),), races_of_moves,
     ),
     Bug(
         "a loser keeps its copy", "I42",
         "an SMOVE that has lost its source leaves the member in its target",
-        (Patch(member_moves._MemberMove, "withdraw", _does_nothing),), races_of_moves, _never_drawn,
+        (Patch(member_moves._MemberMove, "withdraw", _does_nothing),), races_of_moves,
     ),
     Bug(
         "a move pops first", "I42",
         "an RPOPLPUSH pops before it pushes, so a crash loses the element",
-        (Patch(lists, "move_element", _pops_first),), races_of_moves, _never_drawn,
+        (Patch(lists, "move_element", _pops_first),), races_of_moves,
     ),
     Bug(
         "a blocked client is never woken", "I26",
