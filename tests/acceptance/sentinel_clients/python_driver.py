@@ -60,7 +60,9 @@ def celery(stack):
     """Each command is a task, which a worker in this process runs."""
     from celery import Celery
     from celery.contrib.testing.worker import start_worker
+    from celery.result import AsyncResult
 
+    del AsyncResult.__del__  # It deadlocks if the garbage collector runs during a SUBSCRIBE, also on Redis.
     url = ";".join(f"sentinel://:{PASSWORD}@{each}/1" for each in ADDRESSES)
     options = {"master_name": "mymaster", "sentinel_kwargs": ASKING, "socket_timeout": 2, "socket_connect_timeout": 2}
     app = Celery(broker=url, backend=url)

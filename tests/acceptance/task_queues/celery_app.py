@@ -1,7 +1,10 @@
 """Celery, with the cache as its broker and result backend."""
 
 from celery import Celery, chord
+from celery.result import AsyncResult
 from queue_common import URL, WAIT_S, produce, work
+
+del AsyncResult.__del__  # It deadlocks if the garbage collector runs during a SUBSCRIBE, also on Redis.
 
 app = Celery("celery_app", broker=URL, backend=URL)
 task = app.task(work, name="work")

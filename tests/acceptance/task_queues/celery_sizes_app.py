@@ -4,7 +4,10 @@ import json
 import sys
 
 from celery import Celery, chord
+from celery.result import AsyncResult
 from queue_common import URL, WAIT_S
+
+del AsyncResult.__del__  # It deadlocks if the garbage collector runs during a SUBSCRIBE, also on Redis.
 
 app = Celery("celery_sizes_app", broker=URL, backend=URL)
 
