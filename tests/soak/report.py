@@ -56,9 +56,18 @@ def figures(soak, findings):
         share = sets["direct"] / max(1, sets["all"])
         yield f"direct writes: {share:.0%} of {sets['all']:,.0f} sets after the upgrade, without spikes"
     yield "allowed by the manual:"
-    allowed = Counter((each.text, _period(timeline, each.call)) for each in findings if each.allowed)
-    for (text, period), count in sorted(allowed.items()):
-        yield f"  {count} × {text} ({period})"
+    yield from allowed_lines(findings, timeline)
+
+
+def allowed_lines(findings, timeline):
+    """Yield a line for each kind of allowed finding and fault, with the clients that met it."""
+    clients = defaultdict(Counter)
+    for each in findings:
+        if each.allowed:
+            clients[each.text, _period(timeline, each.call)][each.call.client] += 1
+    for (text, period), counts in sorted(clients.items()):
+        named = ", ".join(f"{count} {client}" for client, count in counts.most_common())
+        yield f"  {counts.total()} × {text} ({period}): {named}"
 
 
 def _period(timeline, call):

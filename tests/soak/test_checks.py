@@ -381,3 +381,10 @@ def test_a_process_that_misbehaves_ends_the_run(program, problem):
         cluster.machines["n0"] = watch.Processes(child, is_current=True)
         with pytest.raises(SoakFailed, match=problem):
             cluster.wait_until(lambda: False, "the problem is seen", 60)
+
+
+def test_the_report_names_the_client_of_each_old_read():
+    reads = [get(3, 1, client=client) for client in ("redis", "http", "redis")]
+    findings = [Finding("an old value was read", KEY, read, allowed=True) for read in reads]
+    lines = report.allowed_lines(findings, Timeline([CUT], reads))
+    assert list(lines) == ["  3 × an old value was read (cut): 2 redis, 1 http"]
