@@ -13,7 +13,8 @@ This is ``get_price(7)``, with ``@cache.cached(ttl=60)`` on the synchronous clie
 1. `Caching` (``decorator.py``) stands in for the function. Its `KeyMaker` (``keys/call_keys.py``) makes the key from
    the function's name and the arguments.
 2. A near cache, if there is one, may have the result (``loading/near_hits.py``). Otherwise the client sends one ``GET``
-   (`read_of` in ``loading/lookups.py``), which also asks for the key's *lease* if the key is missing.
+   (`read_of` in ``loading/lookups.py``), which also asks for the key's *lease* if the key is missing. The synchronous
+   client sends it without steps (``io/plain_loads.py``), and the async one in `load_steps`.
 3. `fresh_result` checks the value's age and shape, and ``results/codec.py`` decodes it. A hit ends here.
 4. Otherwise a `Load` (``loading/load.py``) continues from that reply. The key's first owner grants the lease to one
    caller in the cluster. The others poll in `Lookup.run` until there is a value, or the lease is theirs.

@@ -19,7 +19,7 @@ from dynacache.caching.keys.captures import capture_warning
 from dynacache.caching.loading.batch_loads import BatchLoad, checked_items
 from dynacache.caching.loading.invocations import Invocation
 from dynacache.caching.loading.lifecycle import is_cancellation
-from dynacache.caching.loading.load import MISSING, load_steps, refresh_steps
+from dynacache.caching.loading.load import MISSING, load_steps, refresh_steps, steps_after_read
 from dynacache.caching.loading.near_hits import peek
 from dynacache.caching.loading.policy import LoadOptions, Policy
 from dynacache.caching.loading.statistics import LoadStatistics
@@ -50,6 +50,8 @@ _GUESSES: Final = "sends many deletes for each invalidation, because it guesses 
 
 Start = Callable[[Runtime | None], Steps[Any]]
 """Returns the steps of a load. It gets None from a client that is not open."""
+ReadFirst = Callable[[Key], tuple[Any, Call[Any] | None]]
+"""Makes a call's first read without steps. Returns a fresh result, or else `MISSING` and the read if it was made."""
 
 
 class CachedFunction(Protocol[P, R, Done]):
@@ -171,6 +173,7 @@ class Driver:
     """Runs any number of calls."""
     warn: Callable[[str], None] = lambda text: None
     wrap: Callable[..., Any] = _wrap
+    first_reader: Callable[[Requests, Policy, Invocation], ReadFirst | None] = lambda requests, policy, loader: None
     mark: Callable[[Callable[..., Any]], Callable[..., Any]] = lambda operation: operation
     """Makes an operation show whether it must be awaited."""
     scope: Scope | None = None
@@ -224,11 +227,13 @@ class Caching:
     """Returns the cached result, or calls the function."""
     _any_call: Invocation = attrs.field(init=False)
     """Stands for the function where only the shape of its results matters."""
+    _read_first: ReadFirst | None = attrs.field(init=False)
 
     def __attrs_post_init__(self) -> None:
         self.requests = self.policy.applied_to(self.driver.requests)
         self.binder = Binder(self.keys, self.function, functools.partial(self.warn_once, _UNCLEAR))
         self._any_call = self._invocation("", (), {})
+        self._read_first = self.driver.first_reader(self.requests, self.policy, self._any_call)
         self.call = self.driver.wrap(self.key_of, None if self.requests.near is None else self.peek, self.load)
 
     def wrapper(self) -> Any:
@@ -265,8 +270,15 @@ class Caching:
             self.policy.counters.uncacheable += 1
             self.policy.counters.misses += 1
             return self.function(*args, **kwargs)
+        read = None
+        if self._read_first is not None:
+            value, read = self._read_first(key)
+            if value is not MISSING:
+                return value
         call = Invocation(self.function, self.keys, key, args, kwargs, self.expectation, self._report_uncached)
-        return self.driver.load(functools.partial(load_steps, self.requests, key, call, self.policy, ()))
+        if read is None:
+            return self.driver.load(functools.partial(load_steps, self.requests, key, call, self.policy, ()))
+        return self.driver.load(functools.partial(steps_after_read, self.requests, call, self.policy, read))
 
     def _invocation(self, key: Key, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Invocation:
         return Invocation(self.function, self.keys, key, args, kwargs, self.expectation, self._report_uncached)

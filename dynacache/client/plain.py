@@ -46,10 +46,13 @@ def plain_set(requests: Requests, key: Key, value: Any, ttl: Duration | None, ta
     return message if tags == () else message + appendix(tags, None, conditional=False)
 
 
-def plain_call(message: list[Any]) -> Call[Reply]:
-    """Return the call of a plain request. Its result is the reply itself."""
+def plain_call(message: list[Any], hurried_s: float = 0.0) -> Call[Reply]:
+    """Return the call of a plain request. Its result is the reply itself. ``hurried_s`` is the timeout of a load."""
     kind = message[0]
     call: Call[Reply] = Call(message, TIMEOUT_AT[kind], message[KEY_AT], _undecoded, True, kind == SET)
+    if hurried_s:
+        call.timeout_s = hurried_s
+        call.hurried = True
     return call
 
 

@@ -10,6 +10,7 @@ from functools import partial
 from unittest.mock import patch
 
 import dynacache
+from dynacache.caching.io import plain_loads
 from dynacache.caching.keys.call_keys import KeyMaker
 from dynacache.caching.loading import batch_hits, load
 from dynacache.cli.bench.load.resp import encode_command
@@ -75,7 +76,9 @@ def main():
         report("Link.send_frame", get, Link, "send_frame", lambda *_: False)
         report_batches(cache)
         hit = hits_of(cache)
-        report("lookups.fresh_result", hit, load, "fresh_result", lambda *_: batch_hits.MISSING)
+        report("plain_loads", hit, plain_loads, "UNSETTLED", True)
+        with patch.object(plain_loads, "UNSETTLED", True):
+            report("lookups.fresh_result", hit, load, "fresh_result", lambda *_: batch_hits.MISSING)
         batch = partial(cache.get_or_load_many, KEYS[:16], lambda keys: dict.fromkeys(keys, VALUE), ttl=900)
         report("batch_hits.fresh_results", batch, batch_hits, "_LEAST_KEYS", len(KEYS))
         invalidate = partial(cache.cached(ttl=900)(user).invalidate, 7)

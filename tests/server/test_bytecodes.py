@@ -21,7 +21,7 @@ OPERATIONS = {  # the bytecodes of the client and all three nodes together, on P
     "set": (by_build(1_486, 10_813), lambda cache: cache.set("key", VALUE)),
     "load, hit": (by_build(1_200, 2_884), lambda cache: cache.get_or_load("key", bytes)),
     "load, miss": (by_build(6_932, 17_748), lambda cache: cache.get_or_load(f"loaded:{next(NUMBERS)}", bytes)),
-    "cached function, hit": (by_build(1_260, 3_010), lambda cache: cached_page(cache)("home")),
+    "cached function, hit": (by_build(810, 2_529), lambda cache: cached_page(cache)("home")),
     "get_many of 100": (by_build(5_704, 40_191), lambda cache: cache.get_many(KEYS)),
     "set_many of 100": (by_build(15_071, 310_015), lambda cache: cache.set_many(dict.fromkeys(KEYS, VALUE))),
     "delete": (by_build(2_664, 13_853), lambda cache: cache.delete("deleted")),

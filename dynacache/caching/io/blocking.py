@@ -9,6 +9,7 @@ The functions that take ``self`` become methods of clients, namespaces and sessi
 """
 
 from collections.abc import Sequence
+from functools import partial
 from typing import Any, Protocol, Self, TypeVar, Unpack, overload
 
 import attrs
@@ -19,6 +20,7 @@ from dynacache.caching.backing.stores import Store
 from dynacache.caching.backing.write_behind import WriteBehind
 from dynacache.caching.decorator import Driver, Start
 from dynacache.caching.io.backed import BaseBackedCache
+from dynacache.caching.io.plain_loads import first_reader
 from dynacache.caching.io.runtime import LOG
 from dynacache.caching.io.threads import BlockingRuntime
 from dynacache.caching.loading.policy import LoadOptions, Policy
@@ -58,6 +60,10 @@ class _Cache(Protocol):
         """Run a load and return its result."""
         ...
 
+    def _plain_client(self) -> BlockingSession | None:
+        """Return the client if this object passes calls on unchanged, so that a hit can take the fast path."""
+        ...
+
 
 def execute_load(self: _Cache | BlockingSession, start: Start) -> Any:
     """Run a load in this thread, and return its result. ``start`` creates the steps of the load."""
@@ -71,7 +77,9 @@ def driver_for(self: _Cache, function: object) -> Driver:
     An async function runs in its caller's task. Its requests run in worker threads, so they do not block the loop.
     """
     if not is_async(function):
-        return attrs.evolve(cache_aside.driver_for(self, function), warn=LOG.warning)
+        driver = attrs.evolve(cache_aside.driver_for(self, function), warn=LOG.warning)
+        client = self._plain_client()
+        return driver if client is None else attrs.evolve(driver, first_reader=partial(first_reader, client))
     # Only a program with async functions pays for Trio and AnyIO.
     with IMPORTING:
         from dynacache.caching.io import tasks

@@ -49,10 +49,11 @@ def together(runtime: Runtime, operations: Sequence[Steps[T]], *, is_urgent: boo
     return results
 
 
-def exchange(runtime: Runtime, calls: Sequence[Call[Any]], *, is_urgent: bool = False) -> Steps[None]:
+def exchange(
+    runtime: Runtime, calls: Sequence[Call[Any]], *, is_urgent: bool = False, attempts: int = 0
+) -> Steps[None]:
     """Run repeatable calls, of which the first has a timeout. Urgent ones go to the front of the queue."""
     first = calls[0]
-    attempts = 0
     try:
         if len(runtime.sending) < runtime.sending_limit and not runtime.to_send:
             runtime.sending.add(first)  # without the lock: threads that race may pass the limit, which is harmless
@@ -73,7 +74,14 @@ def exchange(runtime: Runtime, calls: Sequence[Call[Any]], *, is_urgent: bool = 
     finally:
         runtime.sending.discard(first)
         if runtime.to_send:
-            _admit_waiting(runtime)
+            admit_waiting(runtime)
+
+
+def repeat_if_late(runtime: Runtime, call: Call[Any]) -> Steps[None]:
+    """Continue as `exchange` would with a new call that holds the outcome and the deadline of a first attempt."""
+    if call.reply is None and _should_repeat(runtime, call, attempts=1):
+        call.error = None
+        yield from exchange(runtime, (call,), attempts=1)
 
 
 def _wait_for_turn(runtime: Runtime, ticket: object, is_urgent: bool) -> Steps[None]:
@@ -81,7 +89,7 @@ def _wait_for_turn(runtime: Runtime, ticket: object, is_urgent: bool) -> Steps[N
         with runtime.lock:
             turn = runtime.to_send[ticket] = runtime.new_event()
             runtime.to_send.move_to_end(ticket, last=not is_urgent)
-        _admit_waiting(runtime)  # another thread may have finished before it could see this ticket
+        admit_waiting(runtime)  # another thread may have finished before it could see this ticket
         if ticket not in runtime.sending:
             yield Sleep(_TURN_LIMIT_S, turn)
     finally:
@@ -89,7 +97,7 @@ def _wait_for_turn(runtime: Runtime, ticket: object, is_urgent: bool) -> Steps[N
             runtime.to_send.pop(ticket, None)
 
 
-def _admit_waiting(runtime: Runtime) -> None:
+def admit_waiting(runtime: Runtime) -> None:
     """Let as many waiting callers send as the limit allows."""
     with runtime.lock:
         while runtime.to_send and len(runtime.sending) < runtime.sending_limit:

@@ -16,7 +16,7 @@ from typing import Any, Final
 
 import attrs
 
-from dynacache.caching.loading.exchanges import Exchange, exchange
+from dynacache.caching.loading.exchanges import Exchange, exchange, repeat_if_late
 from dynacache.caching.loading.fills import fill_of
 from dynacache.caching.loading.invocations import Invocation, detached, fits_its_key
 from dynacache.caching.loading.leases import Lease, keep_renewed
@@ -55,6 +55,7 @@ from dynacache.common import fast_paths
 from dynacache.common.encoding.values import Key, encode_key
 from dynacache.common.versioning.fill_times import backdated
 from dynacache.common.wire.leases import CLAIM_IF_MISSING, PAUSE, SHARE
+from dynacache.common.wire.requests import field_of
 from dynacache.errors import InvalidRequest, ProtocolError
 from dynacache.types import TAGS_LIMIT
 
@@ -142,7 +143,7 @@ def load_steps(
         try:
             yield from exchange(runtime, (read,))
         except BaseException as error:
-            _abandon_read(runtime, requests, policy, name, holder, error)
+            abandon_read(runtime, requests, policy, name, holder, error)
             raise
         value = fresh_result(read.reply, requests.codec, loader, policy)
         if value is not MISSING:
@@ -152,7 +153,23 @@ def load_steps(
     return (yield from load.run(read))
 
 
-def _abandon_read(
+def steps_after_read(
+    requests: Requests, loader: Invocation, policy: Policy, read: Call[Any], runtime: Runtime | None
+) -> Steps[Any]:
+    """Like `load_steps`, after a first read that was made without steps and gave no fresh result."""
+    assert runtime is not None
+    assert read.key is not None
+    holder, _, _ = field_of(read.message, "lease")
+    try:
+        yield from repeat_if_late(runtime, read)
+    except BaseException as error:
+        abandon_read(runtime, requests, policy, read.key, holder, error)
+        raise
+    load = Load(runtime, requests, loader.key, Invoke(loader, read.key), policy, holder=holder)
+    return (yield from load.run(read))
+
+
+def abandon_read(
     runtime: Runtime, requests: Requests, policy: Policy, key: bytes, holder: bytes, error: BaseException
 ) -> None:
     """Count a call whose first read was interrupted, and release the lease that it may have been granted."""

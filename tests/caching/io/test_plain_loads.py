@@ -1,4 +1,4 @@
-"""The first read of a cached function, which `load_steps` makes before there is a `Load`."""
+"""The first read of a cached function builds no call, and behaves as if it did."""
 
 from random import Random
 
@@ -6,14 +6,34 @@ import attrs
 import pytest
 
 import dynacache
+from dynacache.caching.loading import exchanges
+from dynacache.client.calls import Call
 from dynacache.client.io.blocking.pool import BlockingPool
 from dynacache.client.retries import RetryPolicy
 from dynacache.common import fast_paths
 from dynacache.common.wire.requests import field_of
-from dynacache.errors import Overloaded
+from dynacache.errors import Overloaded, TimedOut
 from tests.client.io.fake_node import ANSWER, HANG_UP, SILENCE, FakeCluster
 
 pytestmark = pytest.mark.usefixtures("without_probes")
+
+
+def load_user():
+    return {"name": "ada"}
+
+
+def test_a_hit_of_the_synchronous_client_builds_no_call(monkeypatch):
+    built, initialize = [], Call.__init__
+    with dynacache.Client("memory://plain-hits") as cache:
+        users = [each.cached(ttl=60, timeout=60)(load_user) for each in (cache, cache.namespace("web"))]
+        assert [user() for user in users] == [load_user()] * 2
+        monkeypatch.setattr(Call, "__init__", lambda *given: (built.append(given), initialize(*given))[1])
+        for attempt in range(1, 50):  # a read that meets a pushed topology or a stall does get a call
+            built.clear()
+            assert [(user(), user.statistics().hits) for user in users] == [(load_user(), attempt)] * 2
+            if not built:
+                break
+        assert not built
 
 
 def calls_with_faults():
@@ -31,14 +51,14 @@ def calls_with_faults():
     return seen, reads, leases, attrs.evolve(function.statistics(), load_seconds=0)
 
 
-def test_a_first_read_is_retried_and_given_up_as_any_other(monkeypatch):
+def test_a_plain_first_read_is_retried_and_given_up_as_any_other(monkeypatch):
     short = calls_with_faults()
     monkeypatch.setattr(fast_paths, "enabled", False)
     assert calls_with_faults() == short
     assert set(short[0]) == {"cached", "loaded"}
 
 
-def test_a_first_read_has_the_timeout_of_a_load():
+def test_a_plain_first_read_has_the_timeout_of_a_load():
     with FakeCluster(1) as cluster, dynacache.Client(cluster.addresses, timeout=3600) as cache:
         cache.set("k", "cached")
         assert cache.get_or_load("k", str, ttl=None, timeout=60) == "cached"
@@ -46,8 +66,9 @@ def test_a_first_read_has_the_timeout_of_a_load():
         assert cache.cached(key="k", timeout=0.05)(lambda: "loaded")() == "loaded"
 
 
-def test_a_first_read_that_is_interrupted_does_not_keep_others_waiting(monkeypatch):
-    ask, errors = BlockingPool.ask, [KeyboardInterrupt()]
+@pytest.mark.parametrize("error", [KeyboardInterrupt(), TimedOut("late")])
+def test_a_plain_first_read_that_is_interrupted_or_late_does_not_keep_others_waiting(monkeypatch, error):
+    ask, errors = BlockingPool.ask, [error]
 
     def ask_and_fail(pool, *arguments):
         reply = ask(pool, *arguments)  # grants the lease
@@ -55,10 +76,13 @@ def test_a_first_read_that_is_interrupted_does_not_keep_others_waiting(monkeypat
             raise errors.pop()
         return reply
 
-    with dynacache.Client("memory://interrupted-read") as cache:
+    with dynacache.Client(f"memory://plain-{type(error).__name__}") as cache:
         cache.get_or_load("other", str)
         function = cache.cached(key="k", ttl=None, timeout=60, lease=600, max_wait=3600)(lambda: "loaded")
         monkeypatch.setattr(BlockingPool, "ask", ask_and_fail)
-        with pytest.raises(KeyboardInterrupt):
-            function()
+        if isinstance(error, TimedOut):
+            monkeypatch.setattr(exchanges, "_should_repeat", lambda *_, **__: True)
+        else:
+            with pytest.raises(KeyboardInterrupt):
+                function()
         assert [function(), cache.get("k"), function.statistics().cache_errors] == ["loaded", "loaded", 0]
