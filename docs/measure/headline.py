@@ -116,7 +116,7 @@ def _production_rate() -> str:
         f"With 80% reads, plan for {evicting:,} native requests per second if the cache evicts, "
         f"and {with_room:,} if not. Without one zone, plan for {reduced_evicting:,} and {reduced_with_room:,}. "
         "That allows for the fullest worker, [TLS and a data directory](../benchmarks.md#cost-of-features). "
-        "A slower processor may reach less than half of these rates, so [measure yours](../operations/memory.md#cpu)."
+        "These rates differ up to fourfold between machines, so [measure yours](../operations/memory.md#cpu)."
     )
 
 
