@@ -395,7 +395,7 @@ class SimClient:
                     protocol.slotted,
                 )
                 self.router.learn_strong(protocol.strong)
-                self.router.steering.learn(protocol.own_levels, protocol.cluster_version)
+                self.router.steering.learn(protocol.own_levels)
                 self.router.learn_reads(peer.peer_node_id, protocol.local_reads, None)
         except DynacacheError as error:
             self._lose(link, error)

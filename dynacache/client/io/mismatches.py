@@ -1,7 +1,7 @@
 """Tells the nodes which of their hits were misses for the caller, because the value had another type.
 
 The keys go with background pings, so no call waits for this. They only correct statistics, and are dropped at any
-obstacle. A node of 0.14.0 ignores them.
+obstacle.
 """
 
 import threading

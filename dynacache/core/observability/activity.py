@@ -19,7 +19,6 @@ from dynacache.types import MissReason
 
 HITS: Final = "all_hits"
 REQUESTS: Final = "other_requests"
-"""Nodes of 0.14.0 use these two names too."""
 ERRORS: Final = "failures"
 EVICTIONS: Final = "evictions"
 REASONS: Final = tuple(reason.name.lower() for reason in MissReason)
@@ -28,10 +27,6 @@ DEFAULT_LABEL: Final = "(default)"
 OTHER_LABEL: Final = "(other)"
 
 _OUTCOMES: Final = {HITS: "hit", ERRORS: "error", **dict.fromkeys(REASONS, "miss")}
-_SAMPLED_HITS: Final = ("hit_gets", "collection_reads")
-_SAMPLED_ERRORS: Final = "errors"
-_SAMPLED: Final = (*_SAMPLED_HITS, _SAMPLED_ERRORS, "missed_gets")
-"""A node of 0.14.0 has these kinds of request in each namespace, and its exact hits in none."""
 
 Rates = Mapping[str, float]
 """Events per second, by figure."""
@@ -62,16 +57,6 @@ class Activity:
         return namespace if namespace in self._labelled else OTHER_LABEL
 
 
-def namespace_activity(rates: Rates) -> dict[str, Any]:
-    """Describe one namespace, given the sums of its rates over all nodes."""
-    return _described(rates, _sum(rates, HITS, *_SAMPLED_HITS))
-
-
-def total_activity(rates: Rates) -> dict[str, Any]:
-    """Describe the cluster, given the sums of its rates over all nodes and namespaces."""
-    return _described(rates, _sum(rates, HITS))
-
-
 def hit_ratio(hits: float, misses: float) -> float | None:
     """Return the fraction of reads that hit, or None without reads."""
     return round(hits / (hits + misses), 4) if hits or misses else None
@@ -82,11 +67,13 @@ def _sum(rates: Rates, *figures: str) -> float:
     return max(0.0, sum(rates.get(figure, 0.0) for figure in figures))
 
 
-def _described(rates: Rates, hits: float) -> dict[str, Any]:
+def describe_activity(rates: Rates) -> dict[str, Any]:
+    """Describe a namespace or the cluster, given the sums of its rates over all nodes."""
+    hits = _sum(rates, HITS)
     misses = _sum(rates, *REASONS)
     return {
-        "requests_per_s": round(_sum(rates, REQUESTS, *_SAMPLED), 3),
-        "errors_per_s": round(_sum(rates, ERRORS, _SAMPLED_ERRORS), 3),
+        "requests_per_s": round(_sum(rates, REQUESTS), 3),
+        "errors_per_s": round(_sum(rates, ERRORS), 3),
         "hit_ratio": hit_ratio(hits, misses),
         "misses_per_s": round(misses, 3),
         "misses_per_s_by_reason": {reason: round(rates.get(reason, 0.0), 3) for reason in REASONS},

@@ -32,7 +32,7 @@ def push(router, source, states):
 
 def with_slow_first_owner(own_levels=()):
     router = router_of(THREE, {FIRST: MEMBER_SLOW})
-    router.steering.learn(own_levels, 14)
+    router.steering.learn(own_levels)
     return router
 
 
@@ -68,7 +68,7 @@ def test_a_read_is_repeated_at_quorum_if_its_answer_comes_with_the_return_of_the
     router = router_of(THREE, {FIRST: DEAD})
     assert not router.reads_again(diverted(router), 0.0)
     read, strict = diverted(router), diverted(router, Level.STRICT_QUORUM.value)
-    router.steering.learn((), 14)
+    router.steering.learn(())
     push(router, SECOND, {})
     assert router.reads_again(read, 0.0)
     assert field_of(read.message, "level") == Level.QUORUM

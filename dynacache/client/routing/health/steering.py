@@ -13,7 +13,6 @@ import attrs
 
 from dynacache.client.calls import Call
 from dynacache.client.options import LEVEL_DEFAULT
-from dynacache.common import features
 from dynacache.common.namespaces.names import is_in_named_namespace, prefix_of
 from dynacache.common.wire.messages import DELETE, FLAG_PRECAUTION, GET, GET_HITS, SET
 from dynacache.common.wire.requests import LEVEL_AT, add_flag, field_of, only_reads
@@ -40,12 +39,10 @@ class Steering:
 
     _own_levels: frozenset[bytes] | None = None
     """The key prefixes of the namespaces whose default levels are not ``one`` and ``quorum``. None if unknown."""
-    _has_precautions: bool = False
     _pins: dict[bytes, None] = attrs.field(factory=dict)
 
-    def learn(self, own_levels: object, version: object) -> None:
-        """Take the namespaces with their own default levels, and the protocol version, from a pushed topology."""
-        self._has_precautions = type(version) is int and version >= min(features.PRECAUTIONS)
+    def learn(self, own_levels: object) -> None:
+        """Take the namespaces with their own default levels from a pushed topology."""
         if isinstance(own_levels, list | tuple):
             self._own_levels = frozenset(each for each in own_levels if isinstance(each, bytes))
         else:
@@ -69,8 +66,7 @@ class Steering:
         if level < Level.QUORUM:
             call.put("level", Level.QUORUM.value)
             call.may_lower_level = True
-            if self._has_precautions:
-                add_flag(call.message, FLAG_PRECAUTION)
+            add_flag(call.message, FLAG_PRECAUTION)
         return True
 
     def _has_usual_levels(self, key: bytes) -> bool:

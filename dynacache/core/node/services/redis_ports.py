@@ -7,7 +7,6 @@ next one may not have the port.
 
 import attrs
 
-from dynacache.common.features import Feature
 from dynacache.common.wire.peers import ClusterPort, RedisPort
 from dynacache.common.wire.rows import build, unpack
 from dynacache.core.events import Address, ConnectionId, Message
@@ -25,8 +24,6 @@ class RedisPorts:
     cluster: ClusterView
     members: Members
     row: type[ClusterPort] | type[RedisPort]
-    feature: Feature | None = None
-    """Nothing is sent without it."""
     changes: int = attrs.field(default=0, init=False)
     """Counts the changes of any announcement."""
     _announcements: dict[NodeId, ClusterPort | RedisPort] = attrs.field(factory=dict, init=False)
@@ -86,8 +83,6 @@ class RedisPorts:
 
     def _uninformed(self) -> dict[NodeId, ConnectionId]:
         """Return the connections on which the present announcement has not been sent."""
-        if self.feature is not None and self.cluster.version not in self.feature:
-            return {}
         links = self.cluster.links.by_node
         return {
             peer: link.connection for peer, link in links.items() if link.connection not in (0, self._sent_on.get(peer))
