@@ -81,7 +81,7 @@ def queue(missing, tmp_path):
 
 
 def test_the_guide_has_these_settings():
-    guide = (ROOT / "docs/guides/redis.md").read_text()
+    guide = (ROOT / "docs/guides/task-queues.md").read_text()
     assert f"dramatiq_delay_queue_prefetch={PREFETCH} " in guide
 
 
