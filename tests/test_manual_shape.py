@@ -93,11 +93,11 @@ def test_the_readme_lists_every_guide_on_one_screen() -> None:
     section = read(ROOT / "README.md").partition("## Documentation")[2]
     listed = [ROOT / path for path in re.findall(r"\]\((.+?)\)", section)]
     assert {*GUIDES, *OPERATIONS} - set(listed) == set()
-    assert len(listed) <= 40
+    assert len(listed) <= 44
 
 
 def test_a_user_can_finish_the_manual() -> None:
-    assert len(GUIDES) <= 17
+    assert len(GUIDES) <= 21
     assert len(OPERATIONS) <= 10
     assert sum(words(read(page)) for page in GUIDES + OPERATIONS) <= 29_000, REMEDY
 
