@@ -15,7 +15,6 @@ import attrs
 
 from dynacache.caching.batch_arguments import ItemArguments
 from dynacache.caching.keys.call_keys import KeyMaker, KeySpec, Naming, Scope, TagsSpec, UnclearArgument
-from dynacache.caching.keys.captures import capture_warning
 from dynacache.caching.loading.batch_loads import BatchLoad, checked_items
 from dynacache.caching.loading.invocations import Invocation
 from dynacache.caching.loading.lifecycle import is_cancellation
@@ -200,8 +199,6 @@ def decorated(
     keys = KeyMaker(function, key, tags, ignore, driver.scope)
     policy = Policy(**options)
     keys.claim(driver.requests.functions, driver.requests.namespace)
-    if key is None and (warning := capture_warning(function)):
-        driver.warn(warning)
     caching = (driver.caching or Caching)(function, keys, driver, policy, Expectation(function))
     if problems := keys.foreseen_problems():
         caching.warn_once(_NOT_CACHED, problems)

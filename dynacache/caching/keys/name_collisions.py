@@ -3,8 +3,8 @@
 A factory, or a decorator without ``functools.wraps``, makes many functions of one name. What tells them apart cannot go
 into the key: a factory that runs once may capture values that differ between processes, whose keys must agree. Nor can
 they be numbered, because processes may create them in any order. So a second function is compared with the first, by
-its code and by the data that it has captured. Objects that are not data, such as connections, prove no difference.
-A function in another process cannot be compared, so `captures` keeps its results apart instead.
+its code and by the data that it has captured. Other objects, such as connections, and functions in other processes
+cannot be compared. `captures` deals with both.
 """
 
 import enum
@@ -12,14 +12,14 @@ import functools
 import hashlib
 import inspect
 import weakref
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from types import BuiltinFunctionType, FunctionType, MethodType, ModuleType
 from typing import Any, Final
 
 import attrs
 
 from dynacache.caching.bytecode import contents_of
-from dynacache.caching.keys.captures import DEPTH_LIMIT, Captures, captured, digest_of, is_lazy_proxy
+from dynacache.caching.keys.captures import DEPTH_LIMIT, Captures, capturable_names, captured, digest_of, is_lazy_proxy
 from dynacache.caching.keys.descriptions import PLAIN, SCRIPT_MODULES, name_of
 from dynacache.client.functions import Functions
 from dynacache.errors import InvalidRequest
@@ -48,7 +48,7 @@ class _Snapshot:
         return None
 
 
-def claim(functions: Functions, namespace: str, function: Any, ignored: Iterable[str]) -> "Namesakes":
+def claim(functions: Functions, namespace: str, function: Any, ignored: Collection[str]) -> "Namesakes":
     """Note a function, and return what it shares with its equals. Raises InvalidRequest if another has its keys.
 
     A definition in a reloaded module, in a later cell of a notebook or at the prompt replaces the earlier one.
@@ -60,6 +60,8 @@ def claim(functions: Functions, namespace: str, function: Any, ignored: Iterable
     file = getattr(getattr(inner, "__code__", None), "co_filename", "")
     module = getattr(inner, "__globals__", {}).get("__spec__")
     traits = [("ignore=", sorted(ignored), None), *_traits(function, "", inner, 0)]
+    ignored_variables = set(ignored).intersection(capturable_names(function))
+    traits = [trait for trait in traits if ignored_variables.isdisjoint(trait[0].split("."))]
     name = namespace, name_of(function), file, script_digest(function, ignored)
     earlier = [each.known[name] for each in _sharing_keys(functions) if name in each.known and file != "<stdin>"]
     earlier = [each for each in earlier if each[1] is module]

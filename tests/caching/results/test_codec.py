@@ -151,7 +151,7 @@ def returning(annotation, value):
     ],
 )
 def test_a_hit_returns_what_the_miss_did(cache, annotation, value):
-    function = cache.cached(returning(annotation, value))
+    function = cache.cached(ignore="value")(returning(annotation, value))
     assert function() is value
     assert (function(), repr(function()), function.__wrapped__.calls) == (value, repr(value), 1)
     with pytest.raises(ProtocolError, match="holds objects"):
