@@ -15,7 +15,7 @@ from unittest.mock import patch
 import pytest
 
 from dynacache.cli.bench.load.resp import encode_command
-from dynacache.common import fast_paths
+from dynacache.common import fast_paths, features
 from dynacache.common.placement.partitions import partition_of_key
 from dynacache.common.versioning.hybrid_clock import timestamp_at
 from dynacache.common.wire.marker_names import FLUSH
@@ -54,6 +54,17 @@ class NodeTime:
 class GeneralMerges(NoOverwrites):
     def merge(self, *arguments):
         return iter(super().merge(*arguments))  # the direct write needs an iterator
+
+
+class NoUpdates:
+    def crowded_keys(self, messages):
+        return set()
+
+    def serve(self, *arguments):
+        return False
+
+    def send(self):
+        pass
 
 
 def exchange(cluster, connection, data, reply_start, count):
@@ -125,12 +136,13 @@ def write_cases(cluster, cache, http, redis):
     set_many = partial(cache.set_many, dict.fromkeys(KEYS, VALUE))
     increment = partial(cache.increment, "count")
     redis_increments = pipeline(cluster, redis, [(b"INCR", b"count:" + key) for key in KEYS[:16]], b":")
+    redis_fields = pipeline(cluster, redis, [(b"HSET", b"hash:" + key, b"f", b"v") for key in KEYS[:16]], b":")
     new_keys = map(str, itertools.count())
     no_first_cell = [(fast_paths, "enabled", False)]
     no_first_cell += [(each, "is_first_write", lambda _: False) for each in (replica, overwrites)]
     no_direct_write = [(server.node.direct_writes, "log", NoDirectWrites()) for server in servers]
     only_in_turns = [(server.loop, "backlog_until_s", math.inf) for server in servers]
-    no_updates = [(server.node.dispatcher, "serve_update", lambda *_: False) for server in servers]
+    no_updates = [(server.node.dispatcher, "direct_updates", NoUpdates()) for server in servers]
 
     def first_overwrites():
         keys = [next(new_keys).encode() for _ in range(16)]
@@ -147,6 +159,8 @@ def write_cases(cluster, cache, http, redis):
         "dominance": (first_overwrites, [(packed, "dominating", lambda *_: None)]),
         "successors": (increment, [(overwrites, "successor", lambda *_: None)]),
         "first cell": (lambda: cache.increment(next(new_keys), ttl=60), no_first_cell),
+        "first writes": (lambda: cache.add(next(new_keys), VALUE), no_updates + only_in_turns),
+        "sealed records": (redis_fields, [(features, "SEALED_RECORDS", frozenset())]),
         "direct additions": (redis_increments, no_updates + only_in_turns),
         "addition between turns": (increment, only_in_turns),
         "inside functions": (partial(cache.hash("hash").set, "field", VALUE), [(fast_paths, "enabled", False)]),

@@ -184,18 +184,18 @@ def own_key(writer, name):
     return next(key for key in keys if node.cluster.routes.route(key_hash(key) >> node.cluster.partition_shift).leads)
 
 
-def test_an_add_is_answered_without_a_turn(writer):
-    key = own_key(writer, b"lock")
+def add_of(writer, key):
     if writer.caller.is_redis:
-        request, refusal = encode_command(b"SET", key, b"v", b"EX", b"9", b"NX"), b"$-1\r\n"
-    else:
-        request = frame_of_messages([[SET, 2, key, 1, b"v", 0, 0, 9_000, 0, 1, None, None]])
-        refusal = frame_of_messages([[DONE, 2, False]])
-    for answer in writer.done, refusal:
-        assert writer.caller.poll(request) == []
-        writer.let_peers_answer()
-        assert writer.caller.poll() == []
-        assert writer.caller.stream.recv(100) == answer
+        return encode_command(b"SET", key, b"v", b"EX", b"9", b"NX")
+    return frame_of_messages([[SET, 3, key, 1, b"v", 0, 0, 9_000, 0, 1, None, None]])
+
+
+def test_an_add_is_answered_without_a_turn(writer):
+    assert writer.caller.poll(add_of(writer, own_key(writer, b"lock"))) == []
+    writer.let_peers_answer()
+    assert writer.caller.poll() == []
+    won = b"+OK\r\n" if writer.caller.is_redis else frame_of_messages([[DONE, 3, True]])
+    assert writer.caller.stream.recv(100) == won
 
 
 def test_a_read_behind_an_unanswered_creation_sees_it(writer):
@@ -210,10 +210,10 @@ def test_a_read_behind_an_unanswered_creation_sees_it(writer):
 
 
 def test_a_refused_add_is_not_taken_for_a_set(writer):
-    if writer.caller.is_redis:
-        key, other = own_key(writer, b"held"), own_key(writer, b"other")
-        writer.caller.ask(writer.set(key))
-        assert writer.caller.poll(writer.set(other)) == []
-        assert writer.caller.poll(encode_command(b"SETNX", key, b"v")) == []
-        writer.let_peers_answer()
-        assert writer.caller.finish(writer.caller.poll()) == b"+OK\r\n:0\r\n"
+    key, other = own_key(writer, b"held"), own_key(writer, b"other")
+    writer.caller.ask(writer.set(key))
+    assert writer.caller.poll(writer.set(other)) == []
+    refusal = b"$-1\r\n" if writer.caller.is_redis else frame_of_messages([[DONE, 3, False]])
+    output = writer.caller.finish(writer.caller.poll(add_of(writer, key)))
+    assert writer.done[-3:] in output
+    assert output.endswith(refusal[-3:])

@@ -11,7 +11,7 @@ from dynacache.core.coordinator.direct.additions import Additions
 from dynacache.core.coordinator.direct.promotion import PendingFlight
 from dynacache.core.coordinator.direct.runs import Rule, Runs
 from dynacache.core.coordinator.request.relayed import Relayed
-from dynacache.core.node.services.direct_writes import DirectWrites
+from dynacache.core.node.services.direct_replica import DirectReplica
 from dynacache.core.persistence.core import PersistentNode
 from dynacache.core.runtime.in_flight import Pending, Promotion
 from dynacache.types import Level
@@ -49,10 +49,10 @@ def _tagged_and_invalidated() -> Scenario:
 
 
 def _without_records(original: Callable[..., bool]) -> Callable[..., bool]:
-    def take_write(self: DirectWrites, connection: int, peer: str, message: Any, *times: float) -> bool:
+    def take_write(self: DirectReplica, connection: int, message: Any) -> bool:
         emptied = list(message)
         emptied[rows.position(Write, "payload")] = []
-        return original(self, connection, peer, emptied, *times)
+        return original(self, connection, emptied)
 
     return take_write
 
@@ -152,7 +152,7 @@ BUGS = (
     Bug(
         "acknowledged between turns and not stored", "I1",
         "a replica acknowledges a write without a turn, and merges none of its records",
-        (Patch(DirectWrites, "_take_write", _without_records),), _replicated_and_lost, _has_loop,
+        (Patch(DirectReplica, "_take_write", _without_records),), _replicated_and_lost, _has_loop,
     ),
     Bug(
         "the direct write ignores a slow disk", "I22",

@@ -7,6 +7,7 @@ from typing import Final
 
 import attrs
 
+from dynacache.common import fast_paths
 from dynacache.common.wire.requests import ACCUMULATING, KEY_AT, RID_AT
 from dynacache.core.coordinator.request.forward import Forwarded, Forwarder
 from dynacache.core.coordinator.request.key_order import FORWARDED
@@ -25,8 +26,9 @@ class ForwardedUpdates:
 
     def note(self, sent_key: bytes, forwarded: Forwarded) -> None:
         """Let similar updates follow this one until the end of the turn."""
-        self.forwarder.turn.at_end(self.first.clear)
-        self.first.setdefault(sent_key, forwarded)
+        if fast_paths.enabled:
+            self.forwarder.turn.at_end(self.first.clear)
+            self.first.setdefault(sent_key, forwarded)
 
     def follow(self, connection: ConnectionId, message: Message, hops: int, origin: Origin | None) -> bool:
         """Forward an unchecked request along with an earlier one, if they are similar. Return whether they were.

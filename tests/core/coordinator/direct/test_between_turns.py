@@ -1,9 +1,10 @@
-"""A conditional set or a creation runs between turns, unless something unusual happens."""
+"""A first write runs between turns. Any other conditional set or creation is a transaction, and needs a turn."""
 
 import pytest
 
 from dynacache.common.wire.messages import DELETE, DONE, GET, INCREMENT, NUMBER, SET
 from dynacache.core.admission.pacing import DIRECT_CREDIT
+from dynacache.core.coordinator.direct.additions import TOGETHER_LIMIT
 from dynacache.types import WriteCondition
 from tests.core.coordinator.direct.rig import DirectCluster, add, key_of, plain, replace
 from tests.fake_cluster import CLIENT
@@ -26,24 +27,24 @@ def is_idle(node):
 
 @pytest.mark.parametrize("place", [0, 1], ids=["at the first owner", "relayed"])
 @pytest.mark.parametrize(
-    ("earlier", "request_of", "kind", "result"),
+    ("earlier", "request_of", "kind", "result", "takes_turn"),
     [
-        ([], add, DONE, True),
-        ([plain], add, DONE, False),
-        ([plain], replace, DONE, True),
-        ([plain, lambda key: [DELETE, key]], add, DONE, True),
-        ([], lambda key: [INCREMENT, key, 5], NUMBER, 5),
-        ([plain, lambda key: [DELETE, key]], lambda key: [INCREMENT, key, 5], NUMBER, 5),
+        ([], add, DONE, True, False),
+        ([plain], add, DONE, False, True),
+        ([plain], replace, DONE, True, True),
+        ([plain, lambda key: [DELETE, key]], add, DONE, True, False),
+        ([], lambda key: [INCREMENT, key, 5], NUMBER, 5, False),
+        ([plain, lambda key: [DELETE, key]], lambda key: [INCREMENT, key, 5], NUMBER, 5, True),
     ],
 )
-def test_no_node_takes_a_turn(place, earlier, request_of, kind, result):
+def test_only_a_transaction_takes_a_turn(place, earlier, request_of, kind, result, takes_turn):
     cluster, key = cluster_with_key(place)
     for each in earlier:
         cluster.ask("n1", each(key), 1e-4)
     before = turns(cluster)
     reply = cluster.ask("n1", request_of(key), 1e-4)
     assert (reply[0], reply[2]) == (kind, result)
-    assert turns(cluster) == before
+    assert (turns(cluster) > before) == takes_turn
     assert all(map(is_idle, cluster.nodes.values()))
     assert len({repr(each) for each in cluster.versions([key]).values()}) == 1
 
@@ -76,7 +77,7 @@ def test_a_creation_counts_what_only_the_other_owners_have():
     assert [reply[2] for reply in replies] == [101, 102]
 
 
-def test_waiting_transactions_use_up_the_credit():
+def test_waiting_claims_use_up_the_credit():
     cluster, _ = cluster_with_key()
     keys = [key for key in (b"k%d" % number for number in range(30)) if cluster.owners(key)[0] == "n1"]
     requests = [[SET, rid, key, 1, b"v", 0, 0, 0, 0, int(WriteCondition.IF_ABSENT)] for rid, key in enumerate(keys)]
@@ -92,7 +93,7 @@ def test_a_creation_is_not_refused_for_the_replies_of_the_last_turn():
     assert (reply[0], reply[2]) == (NUMBER, 5)
 
 
-def test_one_client_creates_a_key_and_a_turn_combines_the_others():
+def test_a_few_clients_create_a_key_together_and_a_turn_combines_the_others():
     cluster, key = cluster_with_key()
     writes, now = cluster.nodes["n1"].direct_writes, cluster.instant("n1")
     request = [INCREMENT, 900, key, 1]
@@ -100,7 +101,5 @@ def test_one_client_creates_a_key_and_a_turn_combines_the_others():
     def is_taken(connection):
         return not writes.take_updates(connection, [request], None, now.monotonic_s, now.wall_ms)
 
-    assert [is_taken(CLIENT + number) for number in range(3)] == [True, False, False]
-    writes.end_round()
-    assert is_taken(CLIENT + 3)
+    assert [is_taken(CLIENT + number) for number in range(TOGETHER_LIMIT + 1)] == [True] * TOGETHER_LIMIT + [False]
     writes.end_call()
