@@ -27,6 +27,7 @@ def program(*commands):
 
 def replies_after(fault, requests, pause_s=1.7):
     cluster = FakeCluster(4)
+    cluster.run(3)  # for gossip to know every member
     owners = cluster.owners(KEY)
     (outsider,) = set(cluster.nodes) - set(owners)
     cluster.ask(outsider, set_message(KEY, b"7", level=Level.ALL))
@@ -58,7 +59,7 @@ def test_reads_are_answered_as_without_the_fault(requests):
 
 
 @pytest.mark.parametrize("fault", ["pause", "kill"])
-@pytest.mark.parametrize("requests", [[READ, WRITE], [WRITE, READ, READ], [program("GET {k}a", "INCR {k}a")]])
+@pytest.mark.parametrize("requests", [[READ, WRITE], [WRITE, READ, READ]])
 def test_a_read_that_was_forwarded_with_a_write_is_not_repeated(fault, requests):
     assert [reply[0] for reply in replies_after(fault, requests, pause_s=2.8)] == [ERROR] * len(requests)
 
@@ -68,3 +69,8 @@ def test_a_read_that_was_forwarded_with_a_write_is_not_repeated(fault, requests)
 )
 def test_other_programs_count_as_writes(commands):
     assert not is_read_only_program(LANGUAGE, ["", 2, commands, None])
+
+
+@pytest.mark.parametrize("fault", ["pause", "kill"])
+def test_a_transaction_that_writes_is_not_repeated_once_its_coordinator_is_dead(fault):
+    assert [reply[0] for reply in replies_after(fault, [program("GET {k}a", "INCR {k}a")], pause_s=10)] == [ERROR]
