@@ -299,10 +299,10 @@ def get(key: bytes) -> Ask:
     return Ask([[GET, _NO_RID, key]], _value)
 
 
-def fetch(key: bytes, *, with_value: bool = False) -> Ask:
+def fetch(key: bytes, *, with_value: bool = False, level: int = _DEFAULT_LEVEL) -> Ask:
     """Read a key of any type as an `Entry`."""
     flags = FLAG_METADATA if with_value else FLAG_METADATA | FLAG_NO_PAYLOAD
-    return Ask([[GET, _NO_RID, key, _DEFAULT_LEVEL, _DEFAULT_TIMEOUT, flags]], _entry)
+    return Ask([[GET, _NO_RID, key, int(level), _DEFAULT_TIMEOUT, flags]], _entry)
 
 
 def call(key: bytes, name: str, *arguments: object) -> Ask:

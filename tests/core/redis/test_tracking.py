@@ -95,6 +95,19 @@ def test_a_read_that_races_with_a_change_is_invalidated_behind_its_reply(node, o
     assert node.settle(session).endswith(b"_\r\n" + invalidation(b"a"))
 
 
+def test_an_invalidation_passes_the_replies_that_a_long_transaction_keeps_back(node):
+    session = node.tracked("", "GET a")
+    node.shared.request_limit_bytes *= 8
+    node.send(session, "MULTI", *[f"SET k{at} 1" for at in range(300)], "EXEC")
+    assert session.take_output().count(b"QUEUED") < 100
+    node.feed.take(Report("other", 0.0, [(b"a", 0)]))
+    assert session.take_output() == invalidation(b"a")
+    node.now_s = session.due_s
+    session.advance(node.now_s)
+    assert session.take_output() == b"+QUEUED\r\n"
+    assert node.settle(session).endswith(b"QUEUED\r\n*300\r\n" + OK * 300)
+
+
 def test_a_connection_reads_its_own_writes(node):
     assert node.ask(node.tracked("", "GET a"), "SET a 1") == invalidation(b"a") + OK
 
@@ -103,6 +116,7 @@ WRITES = [
     *(["SET a 1 NX"], ["SETEX a 100 2"], ["EXPIRE a 200"], ["APPEND a 1"], ["INCR a"], ["INCR a", "GET a", "INCR a"]),
     *(["EXPIRE a 300"], ["PERSIST a"], ["DEL a"], ["DEL a"], ["HSET a f 1"], ["EXPIRE a 100"], ["EXPIRE a 200"]),
     *(["HINCRBY a f 1", "HGETALL a"], ["HDEL a f"], ["RPUSH a 1 2"], ["BLPOP a 1"], ["MSET a 3 b 4"], ["RENAME b a"]),
+    *(["RPUSH c 1 2"], ["RPOPLPUSH c d"], ["DEL c d"], ["SADD c 1 2"], ["SMOVE c d 1"]),
     ["MULTI", "INCR a", "EXPIRE a 100", "GET a", "EXEC"],
     [["EVAL", "return redis.call('INCR', KEYS[1])", 1, "a"]],
 ]

@@ -16,7 +16,7 @@ from dynacache.core.redis.commands.substrings import substring
 from dynacache.core.redis.commands.whole_strings import fetch_string, read
 from dynacache.core.redis.plans import Ask, Plan, Script, run
 from dynacache.core.redis.replies import CommandError
-from dynacache.core.redis.table import READ, WRITE, Group, KeyRange
+from dynacache.core.redis.table import READ, SHORT_READ, WRITE, Group, KeyRange
 
 command = Group("Bitmaps")
 
@@ -72,7 +72,7 @@ def _setbit(client: Caller, key: bytes, offset: bytes, bit: bytes) -> Ask:
     return ask
 
 
-@command("GETBIT", 3, READ)
+@command("GETBIT", 3, SHORT_READ)
 def _getbit(client: Caller, key: bytes, offset: bytes) -> Ask:
     position = bit_offset(offset)
     key = client.key(key)
@@ -119,7 +119,7 @@ def _absolute_index(index: int, length: int) -> int:
     return index if index >= 0 else max(index + length, 0)
 
 
-@command("BITCOUNT", -2, READ)
+@command("BITCOUNT", -2, SHORT_READ)
 def _bitcount(client: Caller, key: bytes, *rest: bytes) -> Ask:
     if len(rest) == 1:
         raise syntax_error()

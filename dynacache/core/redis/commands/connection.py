@@ -43,7 +43,9 @@ def _parse_namespace(client: Caller, database: bytes) -> str:
     return parse_database(client, database)
 
 
-@command("SELECT", 2, "in_program", note="Takes 0 to 15, or the name of a namespace that starts with a letter.")
+@command(
+    "SELECT", 2, "in_program other_keys", note="Takes 0 to 15, or the name of a namespace that starts with a letter."
+)
 def _select(client: Caller, database: bytes) -> str:
     client.select(_parse_namespace(client, database))
     return OK

@@ -12,9 +12,11 @@ from dynacache.core.redis.client import Caller
 from dynacache.core.redis.native import Entry
 from dynacache.core.redis.plans import Ask, Plan, Script
 from dynacache.core.redis.replies import CommandError, shown
-from dynacache.core.redis.table import READ, WRITE, Group
+from dynacache.core.redis.table import SHORT_READ, WRITE, Group
 
 command = Group("Keys")
+
+_TTL_ONLY: Final = f"{WRITE} ttl_only"
 
 _NO_TTL: Final = -1
 _NO_KEY: Final = -2
@@ -38,10 +40,10 @@ def ttl_ms_of(client: Caller, amount: bytes, *, unit: bytes, name: str, must_be_
     return client.ttl_until(now_ms + ttl_ms) if is_absolute and ttl_ms else ttl_ms
 
 
-@command("EXPIRE", -3, WRITE, name="expire", unit=b"EX")
-@command("PEXPIRE", -3, WRITE, name="pexpire", unit=b"PX")
-@command("EXPIREAT", -3, WRITE, name="expireat", unit=b"EXAT")
-@command("PEXPIREAT", -3, WRITE, name="pexpireat", unit=b"PXAT")
+@command("EXPIRE", -3, _TTL_ONLY, name="expire", unit=b"EX")
+@command("PEXPIRE", -3, _TTL_ONLY, name="pexpire", unit=b"PX")
+@command("EXPIREAT", -3, _TTL_ONLY, name="expireat", unit=b"EXAT")
+@command("PEXPIREAT", -3, _TTL_ONLY, name="pexpireat", unit=b"PXAT")
 def _expire(client: Caller, key: bytes, amount: bytes, *options: bytes, name: str, unit: bytes) -> Plan:
     conditions = _parse_conditions(options)
     ttl_ms = ttl_ms_of(client, amount, unit=unit, name=name)
@@ -83,15 +85,15 @@ def _expire_if(key: bytes, conditions: set[bytes], *, ttl_ms: int, expire_ms: in
     return is_applied
 
 
-@command("PERSIST", 2, WRITE)
+@command("PERSIST", 2, _TTL_ONLY)
 def _persist(client: Caller, key: bytes) -> Script[int]:
     return _expire_if(client.key(key), {b"XX"}, ttl_ms=NEVER_MS, expire_ms=0)
 
 
-@command("TTL", 2, READ, unit_ms=1000)
-@command("PTTL", 2, READ, unit_ms=1)
-@command("EXPIRETIME", 2, READ, unit_ms=1000, is_absolute=True)
-@command("PEXPIRETIME", 2, READ, unit_ms=1, is_absolute=True)
+@command("TTL", 2, SHORT_READ, unit_ms=1000)
+@command("PTTL", 2, SHORT_READ, unit_ms=1)
+@command("EXPIRETIME", 2, SHORT_READ, unit_ms=1000, is_absolute=True)
+@command("PEXPIRETIME", 2, SHORT_READ, unit_ms=1, is_absolute=True)
 def _ttl(client: Caller, key: bytes, *, unit_ms: int, is_absolute: bool = False) -> Ask:
     def to_reply(entry: Entry) -> int:
         if not entry.found:

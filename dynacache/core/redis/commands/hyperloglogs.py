@@ -10,7 +10,7 @@ from dynacache.core.redis.commands.bulk import call_in_parts
 from dynacache.core.redis.mapping import stored_member
 from dynacache.core.redis.plans import Cost, Plan, Script, converted, gather
 from dynacache.core.redis.replies import OK
-from dynacache.core.redis.table import ALL_KEYS, READ, WRITE, Group
+from dynacache.core.redis.table import ALL_KEYS, SHORT_READ, WRITE, Group
 
 command = Group("HyperLogLogs")
 
@@ -35,7 +35,9 @@ def _pfadd(client: Caller, key: bytes, *items: bytes) -> Plan:
     return call_in_parts(client, client.key(key), "hyperloglog.add", stored, combine=any)
 
 
-@command("PFCOUNT", -2, f"{READ} noted", keys=ALL_KEYS, note="The same standard error, from another hash function.")
+@command(
+    "PFCOUNT", -2, f"{SHORT_READ} noted", keys=ALL_KEYS, note="The same standard error, from another hash function."
+)
 def _pfcount(client: Caller, *keys: bytes) -> Plan:
     if len(keys) == 1:
         (key,) = keys

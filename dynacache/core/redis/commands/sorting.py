@@ -70,8 +70,8 @@ def _parse_options(arguments: Sequence[bytes], *, may_store: bool) -> _SortOptio
     )
 
 
-@command("SORT", -2, WRITE, may_store=True, note=_NOTE)
-@command("SORT_RO", -2, READ, may_store=False, note=_NOTE)
+@command("SORT", -2, f"{WRITE} other_keys", may_store=True, note=_NOTE)
+@command("SORT_RO", -2, f"{READ} other_keys", may_store=False, note=_NOTE)
 def _sort(client: Caller, key: bytes, *rest: bytes, may_store: bool) -> Script[Reply]:
     options = _parse_options(rest, may_store=may_store)
     key = client.key(key)
