@@ -52,6 +52,7 @@ from . import (
     i40_local_reads,
     i41_one_winner,
     i42_moves,
+    i43_shared_keys,
 )
 
 __all__ = ["CHECKERS", "Checker", "check_all", "undecided"]
@@ -101,6 +102,7 @@ CHECKERS: Final[Mapping[str, Checker]] = {
     "I40": i40_local_reads.check,
     "I41": i41_one_winner.check,
     "I42": i42_moves.check,
+    "I43": i43_shared_keys.check,
 }
 """Invariant to its checker."""
 

@@ -1,7 +1,8 @@
 """I42: a move between partitions has one winner, and leaves its data in one place or both, never in neither.
 
 See ``workload.move_races``. The winner's target has the data, and the source has not. If every rival got an answer,
-the data is in no key that only one loser has named. There are no exemptions.
+the data is in no key that only one loser has named. If the source is overwritten meanwhile, each value has its own
+winner. There are no exemptions.
 """
 
 from collections import Counter
@@ -21,13 +22,17 @@ def check(evidence: Evidence) -> list[Violation]:
 
 def _faults(calls: Sequence[MoveCall]) -> Iterator[str]:
     (fill,) = [each for each in calls if each.action == "fill"]
-    moves = [each for each in calls if each.action == "move"]
+    moves = [each for each in calls if each.action in ("move", "overwrite")]
     audits = [each for each in calls if each.action == "audit"]
     if failed := [each for each in (fill, *audits) if each.error]:
         yield f"the {failed[0].action} has failed without a fault: {failed[0].error}"
         return
     held = {each.name: each.count for each in audits if each.count}
     winners = [each.name for each in moves if each.count]
+    if any(each.action == "overwrite" for each in moves):
+        if len(held.keys() & winners) > 1:
+            yield "two winners have the data"
+        return
     if len(winners) > 1:
         yield f"{len(winners)} moves have won"
     if not held:

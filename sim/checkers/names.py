@@ -45,6 +45,7 @@ NAMES: Final = {
     "I40": "every zone sees each write",
     "I41": "a race has one winner",
     "I42": "a move wins once and loses nothing",
+    "I43": "concurrent Redis clients get Redis's answers",
     "P10": "no node raises an exception",
 }
 

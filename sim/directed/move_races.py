@@ -1,9 +1,11 @@
-"""A scenario in which Redis clients race to move data: on a healthy cluster, across a broken link, and in a crash."""
+"""Scenarios in which Redis clients race: on a healthy cluster, across a broken link, in a crash and in a pause."""
 
 from typing import Final
 
 from ..runner.run import Scenario
+from ..scenario.draws import Draws
 from ..workload.move_races import race
+from ..workload.shared_keys import on_healthy_cluster
 from .script import Script
 
 _RACES: Final = 10
@@ -24,3 +26,20 @@ def races_of_moves(seed: int = 1) -> Scenario:
     for index, move_s in enumerate(starts):
         script.operations += race(index, fill_s=0.3, move_s=round(move_s, 5), audit_s=_AUDIT_S)
     return script.scenario(_AUDIT_S + 1.0)
+
+
+def races_in_a_pause(seed: int = 1) -> Scenario:
+    """A late rival wins while the first is paused in the middle of its move."""
+    script = Script.of(seed=seed, redis_per_s=1.0)
+    script.fault(_CUT_S, "pause", node="n1", duration_s=2.5)
+    for index in range(12 * _RACES):
+        move_s = _CUT_S - index * script.options.delay_mean_s / 10
+        script.operations += race(index, fill_s=0.3, move_s=round(move_s, 5), audit_s=_AUDIT_S)
+    return script.scenario(_AUDIT_S + 1.0)
+
+
+def on_shared_keys(seed: int = 1) -> Scenario:
+    """The healthy part of ``workload.shared_keys``."""
+    script = Script.of(seed=seed, redis_per_s=1.0, shared_keys=True, delay_mean_s=0.002)
+    script.operations += on_healthy_cluster(script.options, Draws(seed))
+    return script.scenario()

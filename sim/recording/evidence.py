@@ -19,7 +19,7 @@ from .loads import LoadCall, LoaderRun
 from .memory import Declined, DroppedGhost, Forgetting
 from .pushed import Delivery, Shortcut
 from .races import Race
-from .transactions import MoveCall, ScriptCall, Step
+from .transactions import MoveCall, ScriptCall, SharedCall, Step
 
 
 @attrs.frozen
@@ -317,6 +317,7 @@ class Evidence:
     transactions: tuple[Step, ...] = attrs.field(default=(), kw_only=True)
     scripts: tuple[ScriptCall, ...] = attrs.field(default=(), kw_only=True)
     moves: tuple[MoveCall, ...] = attrs.field(default=(), kw_only=True)
+    shared_calls: tuple[SharedCall, ...] = attrs.field(default=(), kw_only=True)
     slot_pipelines: tuple[tuple[bytes, ...], ...] = attrs.field(default=(), kw_only=True)
     """The keys of each pipeline of ``workload.slot_pipelines``, in order."""
     crowd_writes: tuple[CrowdWrite, ...] = attrs.field(default=(), kw_only=True)

@@ -1,5 +1,6 @@
 """What clients saw of the workloads of transactions, scripts and moves. Times are seconds on one clock."""
 
+from collections.abc import Sequence
 from typing import Any
 
 import attrs
@@ -42,9 +43,23 @@ class MoveCall:
 
     race: int
     action: str
-    """fill, move or audit."""
+    """fill, move, overwrite or audit."""
     name: str
     """The key that it writes to, or that an audit reads."""
     count: int = 0
     """1 if a move has won, or how often an audit has found the data."""
     error: str = ""
+
+
+@attrs.frozen
+class SharedCall:
+    """One operation of ``workload.shared_keys``."""
+
+    topic: str
+    role: str
+    commands: Sequence[Sequence[str]]
+    replies: Sequence[Any]
+    """One for each command. That of a rename without a source is None."""
+    error: str = ""
+    node: str = ""
+    call_s: float = 0.0

@@ -47,6 +47,7 @@ from ..workload import (
     renewed_sessions,
     renewed_ttls,
     scripts,
+    shared_keys,
     single_faults,
     strong,
     touch_races,
@@ -146,6 +147,7 @@ def scenario_of(options: Options) -> Scenario:
         turnover.draw,
         full_restarts.draw,
         late_writes.draw,
+        shared_keys.draw,
         long_partitions.draw,
         renewed_sessions.draw,
     )
@@ -166,6 +168,7 @@ def scenario_of(options: Options) -> Scenario:
     faults += turnover.faults(options, draws)
     faults += full_restarts.faults(options, draws)
     faults += late_writes.faults(options, draws)
+    faults += shared_keys.faults(options, draws)
     faults += long_partitions.faults(options, draws)
     faults.sort(key=lambda each: each.at_s)
     schedule = renewed_ttls.with_partition(options, draws, faults)

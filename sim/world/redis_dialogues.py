@@ -16,10 +16,11 @@ from dynacache.types import Level
 
 from ..options import Options
 from ..recording.history import OperationKind, OperationRecord, Outcome
-from ..recording.transactions import MoveCall, Step
+from ..recording.transactions import MoveCall, SharedCall, Step
 from ..workload.move_races import DATA
 from ..workload.operations import Operation
 from ..workload.redis_commands import NO_REPLY, NO_SUCH_KEY, Effect, effects_of, key_in
+from ..workload.shared_keys import POPPED
 from ..workload.transactions import NAMES, VOLLEY, name_of
 from .redis_clients import Answer, Dialogue, RedisClient, RedisLink
 from .redis_wire import Error, Words
@@ -56,6 +57,7 @@ class RedisWorkload:
     stepped: Callable[[Step], None]
     clients: list[RedisClient] = attrs.field(factory=list)
     moves: list[MoveCall] = attrs.field(factory=list)
+    shared_calls: list[SharedCall] = attrs.field(factory=list)
     default_level: int = Level.QUORUM.value
     """The lowest level of a write to database 0."""
 
@@ -76,6 +78,8 @@ class RedisWorkload:
         run = self._transaction if operation.kind is OperationKind.TRANSACTION else self._rounds
         if "race" in operation.arguments:
             run = self._race_command
+        elif "topic" in operation.arguments:
+            run = self._on_shared_keys
         client.start(lambda link: run(operation, link), operation.arguments.get("node", ""))
 
     # Rounds
@@ -130,15 +134,39 @@ class RedisWorkload:
 
     def _race_command(self, operation: Operation, link: RedisLink) -> Dialogue:
         given = operation.arguments
-        (answer,) = yield from _exchange(link, 1, "", [given["words"]])
+        answer, *_ = yield from _exchange(link, 1, "", [given["words"], *given.get("then", ())])
         reply = None if answer.reply == Error(NO_SUCH_KEY) else answer.reply
         call = MoveCall(given["race"], given["action"], given["name"])
         if isinstance(reply, Error):
             self.moves.append(attrs.evolve(call, error=reply.text))
         else:
             self._count(operation, f"{call.action} in a race")
-            found = reply.count(DATA.encode()) if isinstance(reply, list) else int(bool(reply))
+            items = reply if isinstance(reply, list) else [reply]
+            found = items.count(DATA.encode()) if call.action == "audit" else int(bool(reply))
             self.moves.append(attrs.evolve(call, count=found))
+
+    # The shared keys of I43
+
+    def _on_shared_keys(self, operation: Operation, link: RedisLink) -> Dialogue:
+        given = operation.arguments
+        sent: list[Words] = []
+        replies: list[Any] = []
+        answers: list[Answer] = []
+        for wrapping, commands in given["exchanges"]:
+            if POPPED in commands[0][-1]:
+                if not isinstance(replies[-1], bytes | list):
+                    break
+                popped = replies[-1][-1] if isinstance(replies[-1], list) else replies[-1]
+                commands = [[word.replace(POPPED, popped.decode()) for word in commands[0]]]
+            answers += yield from _exchange(link, 1, wrapping, commands)
+            sent += commands
+            replies = [None if each.reply == Error(NO_SUCH_KEY) else each.reply for each in answers]
+            if any(isinstance(each, Error) for each in replies):
+                break
+        error = next((each.text for each in replies if isinstance(each, Error)), "")
+        call = SharedCall(given["topic"], given["role"], sent, replies, error, link.node, answers[0].call_s)
+        self.shared_calls.append(call)
+        self._count(operation, "on shared keys")
 
     # The transactions of I25
 

@@ -30,3 +30,10 @@ def test_outcomes(won, held, finding):
     calls += [MoveCall(0, "move", name, count or 0, "LOST" if count is LOST else "") for name, count in won.items()]
     calls += [MoveCall(0, "audit", name, held.count(name)) for name in "abc"]
     assert [finding in each.text for each in check(SimpleNamespace(moves=calls))] == ([True] if finding else [])
+
+
+@pytest.mark.parametrize(("held", "count"), [("b", 0), ("c", 0), ("", 0), ("bc", 1)])
+def test_after_an_overwrite_two_moves_may_win_but_not_with_one_value(held, count):
+    calls = [MoveCall(0, "fill", "a", 1), MoveCall(0, "move", "b", 1), MoveCall(0, "overwrite", "c", 1)]
+    calls += [MoveCall(0, "audit", name, held.count(name)) for name in "abc"]
+    assert len(check(SimpleNamespace(moves=calls))) == count
