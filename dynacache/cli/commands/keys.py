@@ -4,6 +4,7 @@ import sys
 from pathlib import Path
 from typing import Annotated, Any
 
+import attrs
 from cyclopts import Parameter
 
 from dynacache.cli.command import Context, key_command
@@ -20,6 +21,7 @@ from dynacache.cli.options import (
     parse_version,
 )
 from dynacache.cli.output import EXIT_NOT_FOUND, Result, Table, format_cell, format_value, value_bytes, value_result
+from dynacache.client.results import Fetched
 from dynacache.common.formatting import format_bytes, format_timestamp
 from dynacache.errors import (
     DynacacheError,
@@ -28,6 +30,7 @@ from dynacache.errors import (
 )
 
 _Index = Parameter(allow_leading_hyphen=True)
+_ContextOption = Annotated[str | None, Parameter(name="--context")]
 _NOTHING = object()
 """Passed as ``default``, to tell a missing value from a stored None."""
 _RECEIPT_LABELS = {"asked": "replicas contacted", "answered": "replicas that replied", "stood_in": "fallback nodes"}
@@ -78,6 +81,7 @@ def set_value(
     if_absent: Flag = False,
     if_present: Flag = False,
     if_version: str | None = None,
+    version_read: _ContextOption = None,
     previous: Flag = False,
     tag: TagOption = (),
     level: LevelOption = None,
@@ -102,6 +106,8 @@ def set_value(
         Store only if the key exists.
     if_version
         Store only if the key still has this version, as printed by `fetch`.
+    version_read
+        The version that `fetch --siblings` printed. Replace only its values, and keep any others as siblings.
     previous
         Print the value that was replaced.
     """
@@ -110,6 +116,8 @@ def set_value(
     stored = value_to_store(value, json, raw_file)
     version = None if if_version is None else parse_version(if_version, "--if-version")
     options: dict[str, Any] = {"only_if_absent": if_absent, "only_if_present": if_present, "version": version}
+    if version_read is not None:
+        options["context"] = parse_version(version_read, "--context")
     written = context.client.set(
         key, stored, ttl=ttl, sliding=sliding, previous=previous, tags=tag, level=level, **options
     )
@@ -123,7 +131,14 @@ def set_value(
 
 
 @key_command
-def delete(context: Context, key: str, *more: str, previous: Flag = False, level: LevelOption = None) -> Result:
+def delete(
+    context: Context,
+    key: str,
+    *more: str,
+    version_read: _ContextOption = None,
+    previous: Flag = False,
+    level: LevelOption = None,
+) -> Result:
     """Delete one or more keys.
 
     Names the keys that do not exist, and still succeeds. For wildcards, use `invalidate pattern`.
@@ -132,9 +147,17 @@ def delete(context: Context, key: str, *more: str, previous: Flag = False, level
     ----------
     more
         Further keys. They are deleted in order, until one fails.
+    version_read
+        The version that `fetch --siblings` printed. Delete only its values, and keep any others. Takes one key.
     previous
         Print the deleted value, or exit with 3 if there was none. Takes one key.
     """
+    if version_read is not None:
+        if more or previous:
+            raise InvalidRequest("--context: takes one key, and cannot be combined with --previous")
+        existed = context.client.delete(key, context=parse_version(version_read, "--context"), level=level)
+        record = {"key": key, "applied": True, "deleted": [key] if existed else [], "missing": [] if existed else [key]}
+        return Result(record, text="deleted" if existed else "that version has no values left")
     if not previous:
         return _delete_each(context, list(dict.fromkeys([key, *more])), level)
     if more:
@@ -205,11 +228,12 @@ def fetch(context: Context, key: str, *, siblings: Flag = False, level: LevelOpt
     Parameters
     ----------
     siblings
-        Also print concurrently written values.
+        Also print concurrently written values. A missing key then has a version too, for `set --context`.
     """
     fetched = context.client.fetch(key, level=level, siblings=siblings, receipt=True)
     if not fetched.found:
-        return with_database_zero_note(context, _not_found(key, fetched.miss_reason))
+        missing = with_database_zero_note(context, _not_found(key, fetched.miss_reason))
+        return _with_siblings(missing, key, fetched) if siblings else missing
     record = {
         "key": key,
         "found": True,
@@ -222,7 +246,7 @@ def fetch(context: Context, key: str, *, siblings: Flag = False, level: LevelOpt
         "ttl_s": fetched.ttl,
         "size_bytes": fetched.size_bytes,
         "tags": [format_value(tag) for tag in fetched.tags],
-        "siblings": [{"value": each.value, "last_updated": each.last_updated} for each in fetched.siblings],
+        "siblings": _sibling_records(fetched),
         "receipt": _receipt(fetched.receipt),
     }
     rows = [
@@ -238,6 +262,18 @@ def fetch(context: Context, key: str, *, siblings: Flag = False, level: LevelOpt
         *((_RECEIPT_LABELS.get(name, name), _format_field(value)) for name, value in (record["receipt"] or {}).items()),
     ]
     return Result(record, tables=(Table(key, ("field", "value"), tuple(rows)),))
+
+
+def _sibling_records(fetched: Fetched) -> list[dict[str, Any]]:
+    return [{"value": each.value, "last_updated": each.last_updated} for each in fetched.siblings]
+
+
+def _with_siblings(missing: Result, key: str, fetched: Fetched) -> Result:
+    """Add to a miss its version, and the values behind its delete."""
+    version = (fetched.version or b"").hex()
+    rows = (*(("sibling", format_value(value)) for value in fetched.values), ("version", version))
+    record = {**missing.record, "version": version, "siblings": _sibling_records(fetched)}
+    return attrs.evolve(missing, record=record, tables=(Table(key, ("field", "value"), rows),))
 
 
 @key_command

@@ -13,10 +13,9 @@ import attrs
 
 from dynacache.cli.demo.node import DemoNode
 from dynacache.cli.demo.process import DemoProcess
-from dynacache.cli.demo.sides import SIDES_FILE, read_sides
-from dynacache.cli.demo.state import state_path
 from dynacache.cli.harness.local_cluster import agreed
 from dynacache.cli.harness.processes import StartFailed, free_ports, wait_until
+from dynacache.client.io.demo_sides import SIDES_FILE, read_sides, state_path
 from dynacache.errors import InvalidOption
 
 NODES_LIMIT: Final = 64

@@ -159,7 +159,8 @@ def partition(*sides: _Side) -> None:
     """Partition the network, so that nodes on different sides cannot reach each other.
 
     In `dynacache demo partition n1,n2 n3,n4`, each list is one side. The nodes in no list form one more side. A
-    command stays on the side of its --server. The partition replaces an earlier one, and lasts until `demo heal`.
+    command stays on the side of its --server, and so does a Python client with ?demo=true in its URL. The partition
+    replaces an earlier one, and lasts until `demo heal`.
     """
     with locked(state_folder()):
         cluster = _cluster()

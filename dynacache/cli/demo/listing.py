@@ -44,8 +44,8 @@ def describe_cluster(cluster: DemoCluster) -> Result:
 def describe_partition(cluster: DemoCluster) -> Result:
     """List the sides, and say how clients behave."""
     clients = (
-        "Commands, Redis clients and HTTP clients stay on their node's side. A Python client, such as that of --load,"
-        " reaches all sides, and sends each key to one of its owners."
+        "Commands, Redis clients and HTTP clients stay on their node's side. So does a Python client with its side's"
+        " URL. Without demo=true, as in --load, it reaches all sides, and sends each key to one of its owners."
     )
     return Result({}, notes=(*_side_notes(cluster), clients))
 
@@ -67,6 +67,7 @@ def _side_notes(cluster: DemoCluster) -> tuple[str, ...]:
     for number, side in enumerate(cluster.sides, 1):
         shown = next((node for node in side if node in cluster.active_nodes), side[0])
         notes += [f"Side {number}: {names_of(side)}, with a dashboard at {_dashboard(shown)}", _export(side)]
+        notes.append(f'  dynacache.Client("dynacache://{",".join(node.address for node in side)}?demo=true")')
     return tuple(notes)
 
 

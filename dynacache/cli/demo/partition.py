@@ -1,4 +1,4 @@
-"""Partition the demo cluster, and heal it. `dynacache.cli.demo.sides` says how the processes obey."""
+"""Partition the demo cluster, and heal it. `dynacache.client.io.demo_sides` says how the processes obey."""
 
 import re
 from collections.abc import Iterator, Mapping, Sequence
@@ -6,8 +6,8 @@ from typing import Any, Final
 
 from dynacache.cli.demo.cluster import DemoCluster, names_of
 from dynacache.cli.demo.node import DemoNode
-from dynacache.cli.demo.sides import write_sides
 from dynacache.cli.harness.processes import wait_until
+from dynacache.client.io.demo_sides import write_sides
 from dynacache.errors import InvalidOption
 
 _TIMEOUT_S: Final = 60.0

@@ -7,8 +7,8 @@ import attrs
 
 from dynacache.cli.demo.cluster import demo_node_on
 from dynacache.cli.demo.node import HOST
-from dynacache.cli.demo.sides import Position, SideHost
 from dynacache.client.io.blocking.client import Client
+from dynacache.client.io.demo_sides import on_demo_side
 from dynacache.client.settings import Settings
 from dynacache.common.parsing import Address
 
@@ -19,14 +19,9 @@ class SideClient(Client):
     """An ordinary client, unless it is given a running demo node."""
 
     def _start(self, settings: Settings) -> None:
-        if position := _position_of(settings.addresses):
-            host = SideHost(position)
-            host.start_thread(host.follow_partitions, "dynacache-demo-side")
-            settings = attrs.evolve(settings, host=host)
-        super()._start(settings)
+        super()._start(on_demo_side(attrs.evolve(settings, is_demo=_are_demo_nodes(settings.addresses))))
 
 
-def _position_of(addresses: Sequence[Address]) -> Position | None:
+def _are_demo_nodes(addresses: Sequence[Address]) -> bool:
     ports = [port for host, port in addresses if host.lower() in _LOOPBACK]
-    node = demo_node_on(ports) if len(ports) == len(addresses) else None
-    return None if node is None else Position(node.folder, ports)
+    return len(ports) == len(addresses) and demo_node_on(ports) is not None

@@ -9,14 +9,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from dynacache.cli.harness.processes import StartFailed
-
-
-def state_path() -> Path:
-    """Return where the folder is, if it exists."""
-    base = Path(os.environ.get("XDG_STATE_HOME", ""))
-    if not base.is_absolute():
-        base = Path.home() / ".local" / "state"
-    return base / "dynacache-demo"
+from dynacache.client.io.demo_sides import state_path
 
 
 def state_folder() -> Path:

@@ -101,7 +101,7 @@ def _overwrites(call: Call[object]) -> bool:
     kind = call.message[0]
     if is_strong(call):  # repeating the calls behind it would apply them twice
         return False
-    return call.repeatable and (kind == SET or (kind == DELETE and field_of(call.message, "context") is None))
+    return call.repeatable and kind in (SET, DELETE) and field_of(call.message, "context") is None
 
 
 def _repeat_as_new(call: Call[object]) -> None:

@@ -120,5 +120,5 @@ def test_flags_are_single_bits() -> None:
     # Coordinators use bits 8 to 15 for their own reads.
     assert (flags.pop("FLAG_UNCOUNTED"), flags.pop("FLAG_STATES")) == (1 << 16, 1 << 17)
     assert flags.pop("FLAG_KEEP_TTL") == flags.pop("FLAG_RAW_PART") == 1 << 18  # of SET and GET
-    assert flags.pop("FLAG_PRECAUTION") == 1 << 19
+    assert (flags.pop("FLAG_PRECAUTION"), flags.pop("FLAG_CONTEXT")) == (1 << 19, 1 << 20)
     assert sorted(flags.values()) == [1 << position for position in range(len(flags))]

@@ -9,6 +9,9 @@ replica has answered, a stale one contributes only versions too recent to have b
 
 Above level ``one`` the reply waits until a write quorum holds the merged version, which makes reads monotonic. If
 that fails, ``quorum`` marks the reply as unrepaired and the strict levels return an error.
+
+If too few complete replicas answer, the result at ``quorum`` is *degraded*. A client that has asked for that level gets
+it only if a second machine has answered (`ReadOperation.error_for_client`).
 """
 
 from collections.abc import Callable
@@ -19,7 +22,7 @@ import attrs
 
 from dynacache.common.versioning.layout import KIND_AT, expiry_of
 from dynacache.common.wire import lost_owners
-from dynacache.common.wire.messages import FLAG_MAY_MISS, FLAG_NO_PAYLOAD, FLAG_RECORD
+from dynacache.common.wire.messages import FLAG_MAY_MISS, FLAG_NO_PAYLOAD, FLAG_PRECAUTION, FLAG_RECORD
 from dynacache.core.coordinator.local.store import LocalStore
 from dynacache.core.coordinator.local.watermarks import absence
 from dynacache.core.coordinator.read.answers import Answers, StaleAnswer
@@ -256,6 +259,18 @@ class ReadOperation:
             return absence(local.store, self.partition, self.key)
         return record
 
+    def error_for_client(self, outcome: ReadResult) -> DynacacheError | None:
+        """Return the error that a client gets in place of an outcome, if any."""
+        asks_for_quorum = self.level == Level.QUORUM and not self.flags & FLAG_PRECAUTION
+        if not (outcome.degraded and asks_for_quorum) or self._has_second_machine():
+            return outcome.error
+        is_final = self.cluster.has_lost_most(self.route, self.turn.now_s)
+        return lost_owners.refusal("this read cannot reach level quorum", Level.ONE, is_final=is_final)
+
+    def _has_second_machine(self) -> bool:
+        answered = [self.cluster.node_id, *self.answers.counted_nodes(), *self.answers.unknown]
+        return self.cluster.routes.machines.count(answered) >= min(2, len(self.route.readers))
+
     def forgotten_until(self) -> int:
         """Return the newest timestamp that a replica which answered may have evicted, or 0."""
         return max((0, *self.answers.evicted.values(), *self.answers.watermarks.values()))
@@ -425,7 +440,8 @@ class ReadOperation:
         self._repair_without_quorum()
         if self.level in STRICT_LEVELS and self.cluster.has_lost_most(self.route, self.turn.now_s):
             consequence = f"this read cannot reach level {Level(self.level).name.lower()}"
-            self._fail(lost_owners.refusal(consequence, Level.QUORUM))
+            working_level = Level.QUORUM if self.route.write_needed[Level.QUORUM] >= 0 else Level.ONE
+            self._fail(lost_owners.refusal(consequence, working_level))
         elif self.level in STRICT_LEVELS:
             text = f"{answers.count()} of {answers.needed(self.level)} complete replicas answered"
             self._fail(NotEnoughReplicas(f"level {Level(self.level).name.lower()}: {text}"))

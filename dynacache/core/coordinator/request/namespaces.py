@@ -11,21 +11,24 @@ from typing import Final
 
 import attrs
 
+from dynacache.common import features
 from dynacache.common.namespaces.names import with_factor
 from dynacache.common.namespaces.settings import DEFAULTS, NamespaceSettings
-from dynacache.common.placement.partitions import factor_in, layout_in, partition_of_key
+from dynacache.common.placement.partitions import factor_in, fingerprint, layout_in, partition_of_key
 from dynacache.common.wire.dates import DATE_BASE_MS
 from dynacache.common.wire.limits import too_large
 from dynacache.common.wire.messages import CALL, SET
+from dynacache.common.wire.metadata import ABSENT_VERSION
 from dynacache.common.wire.requests import KEY_AT, only_reads, positions
 from dynacache.config.coordination import CoordinationConfig
-from dynacache.core.coordinator.request.parse import NOTHING_SLIDES, Request, parse
+from dynacache.core.coordinator.request.parse import NO_SIBLINGS, NOTHING_SLIDES, Request, parse
 from dynacache.core.events import Message
 from dynacache.core.metadata.namespaces import Namespaces
 from dynacache.core.runtime.cluster_view import ClusterView
 from dynacache.core.runtime.turn import Turn
+from dynacache.core.versioning.records.context import make_context
 from dynacache.core.versioning.records.packed import SLIDING
-from dynacache.errors import InvalidRequest, NotReady
+from dynacache.errors import InvalidRequest, LevelNotAvailable, NotReady
 
 NO_FORWARDING: Final = 1 << 16
 """A hop count above every limit. It keeps a client's request from being forwarded."""
@@ -66,10 +69,24 @@ class RequestParser:
         request = parse(message, level, timeout_ms, settings.longest_timeout_ms)
         if len(request.payload) > self.turn.value_limit_bytes:
             raise too_large("the value", len(request.payload), self.turn.value_limit_bytes, request.key)
+        if request.context is not None:
+            self._prepare_context(request, namespace)
         if 1 < hops < NO_FORWARDING:
             request.is_relayed = True
         _apply_ttl_settings(request, namespace)
         return request
+
+    def _prepare_context(self, request: Request, namespace: NamespaceSettings) -> None:
+        """Expand the version of an absent key, and refuse a write with a context where its siblings would be lost."""
+        if request.context == ABSENT_VERSION:
+            request.context = make_context(None, fingerprint(request.key), found=False)
+        if not request.keeps_siblings:
+            return
+        if namespace.keeps_newest:
+            raise LevelNotAvailable(f"context: a last-write-wins namespace {NO_SIBLINGS}")
+        if self.cluster.version not in features.CONTEXT_WRITES:
+            release = features.first_release(features.CONTEXT_WRITES)
+            raise InvalidRequest(f"context: a write with a context needs release {release} on every member")
 
     def with_layout(self, key: bytes, namespace: NamespaceSettings, hops: int) -> bytes:
         """Put the namespace's layout into a key, unless a forwarding peer has done so."""

@@ -2,6 +2,8 @@
 
 from dynacache.common.wire.messages import GET, READ_REPLY, VALUE
 from dynacache.core.coordinator.read.batch import ReadBatch
+from dynacache.core.runtime.cluster_view import ClusterView
+from dynacache.errors import NotEnoughReplicas
 from dynacache.types import Level
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message
@@ -30,7 +32,7 @@ def test_a_reply_with_the_wrong_number_of_answers_is_ignored() -> None:
     node = cluster.nodes["n1"]
     (request_id,) = node.in_flight.pending
     connection = _waiting(cluster).target.connection
-    node.handle(cluster.instant("n1"), [(connection, [[READ_REPLY, request_id, 0, [True]]])])
+    cluster.perform("n1", node.handle(cluster.instant("n1"), [(connection, [[READ_REPLY, request_id, 0, [True]]])]))
     assert node.counters.malformed_messages == 1
     cluster.paused = set()
     cluster.run(1.5)
@@ -84,3 +86,12 @@ def _is_fallback(cluster: FakeCluster, key: bytes, peer: str, away: str) -> bool
     placement = cluster.nodes[peer].members.placement
     partition = cluster.partition(key)
     return away in placement.owners(partition) and placement.preference(partition)[3] == peer
+
+
+def test_a_read_at_one_that_asks_silent_peers_as_a_precaution_is_still_answered(monkeypatch) -> None:
+    cluster = FakeCluster(3)
+    cluster.ask("n1", set_message(b"key", b"value", level=Level.ALL))
+    monkeypatch.setattr(ClusterView, "answers_alone", lambda *_: False)
+    cluster.paused = {"n2", "n3"}
+    assert cluster.ask("n1", [GET, b"key", Level.ONE, 300], wait_s=0.5).payload == b"value"
+    assert cluster.ask("n1", [GET, b"key", Level.QUORUM, 300], wait_s=0.5).code == NotEnoughReplicas.code

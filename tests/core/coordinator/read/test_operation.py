@@ -10,6 +10,7 @@ from dynacache.common.wire.messages import (
     ERROR,
     FLAG_METADATA,
     FLAG_NO_PAYLOAD,
+    FLAG_PRECAUTION,
     FLAG_RECEIPT,
     FLAG_SIBLINGS,
     GET,
@@ -325,12 +326,13 @@ def test_metadata_and_receipt_describe_the_read() -> None:
     assert (metadata[META_RECEIPT]["degraded"], metadata[META_RECEIPT]["unrepaired"]) == (False, False)
 
 
-def test_a_quorum_read_with_one_answer_is_degraded_and_says_so() -> None:
+def test_a_quorum_read_with_one_answer_fails_unless_it_is_a_precaution() -> None:
     cluster = FakeCluster(3)
     cluster.ask("n1", set_message(b"key", b"value", level=Level.ALL))
     for name in ("n2", "n3"):
         cluster.kill(name)
-    reply = cluster.ask("n1", [GET, b"key", Level.QUORUM, 0, FLAG_RECEIPT])
+    assert cluster.ask("n1", [GET, b"key", Level.QUORUM]).code == NotEnoughReplicas.code
+    reply = cluster.ask("n1", [GET, b"key", Level.QUORUM, 0, FLAG_RECEIPT | FLAG_PRECAUTION])
     assert (reply.payload, reply.metadata[META_RECEIPT]["degraded"]) == (b"value", True)
 
 
@@ -368,8 +370,8 @@ def test_a_miss_without_enough_answers_is_unknown() -> None:
     cluster = FakeCluster(3)
     cluster.cut_link("n1", "n2")
     cluster.cut_link("n1", "n3")
-    for level in (Level.ONE, Level.QUORUM):
-        assert cluster.ask("n1", [GET, b"key", level, 200], 0.3)[:3:2] == [MISS, MissReason.UNKNOWN]
+    assert cluster.ask("n1", [GET, b"key", Level.ONE, 200], 0.3)[:3:2] == [MISS, MissReason.UNKNOWN]
+    assert cluster.ask("n1", [GET, b"key", Level.QUORUM, 200], 0.3).code == NotEnoughReplicas.code
 
 
 def test_an_answer_that_comes_during_a_blocking_repair_does_not_change_the_reply() -> None:
@@ -411,7 +413,7 @@ def test_a_restarted_node_reports_no_miss_before_it_could_have_reached_its_peers
     cluster.restart("n1")
     assert "still connecting" in cluster.ask("n1", [GET, b"k", level], wait_s=1.0)[3]
     cluster.run(5)
-    assert cluster.ask("n1", [GET, b"k", level])[0] == MISS
+    assert cluster.ask("n1", [GET, b"k", Level.ONE])[0] == MISS
     cluster.heal()
     cluster.run(0.1)
     assert cluster.ask("n1", [GET, b"k", level])[3] == b"v"

@@ -216,7 +216,7 @@ def _invocation(
 
 @attrs.frozen
 class _Eviction:
-    """Evicts what a write was to replace, because that is outdated. A write with a condition evicts nothing."""
+    """Evicts what a write was to replace, because that is outdated, unless the write has a condition or a context."""
 
     fields: Mapping[str, Field]
     removal: Callable[[Invocation], Steps[object]]
@@ -236,7 +236,7 @@ class _Eviction:
             return
         with suppress(DynacacheError, Problem):
             call = yield from _invocation(gateway, request, self.fields, ("key",))
-            if gateway.node.namespace_admin.evicts(call.requests.namespace):
+            if "context" not in call.arguments and gateway.node.namespace_admin.evicts(call.requests.namespace):
                 yield from self.removal(call)
 
 

@@ -1,11 +1,12 @@
 """The network partition of the demo cluster: a file in its folder with the ports of each side.
 
-Nothing stands between the processes. Each node, and each command that is given a node, reads the file and does not call
-the other sides.
+Nothing stands between the processes. Each node, each command that is given a node, and each client with ``?demo=true``
+reads the file and does not call the other sides.
 """
 
 import contextlib
 import json
+import os
 import socket
 import threading
 import time
@@ -17,9 +18,18 @@ from typing import Any, Final
 import attrs
 
 from dynacache.client.io.host import Host
+from dynacache.client.settings import Settings
 
 SIDES_FILE: Final = "partition.json"
 _POLL_S: Final = 0.05
+
+
+def state_path() -> Path:
+    """Return where the demo's folder is, if it exists."""
+    base = Path(os.environ.get("XDG_STATE_HOME", ""))
+    if not base.is_absolute():
+        base = Path.home() / ".local" / "state"
+    return base / "dynacache-demo"
 
 
 def read_sides(folder: Path) -> list[list[int]]:
@@ -76,8 +86,33 @@ class SideHost(Host):
             with contextlib.suppress(OSError):
                 sock.shutdown(socket.SHUT_RDWR)
 
-    def follow_partitions(self) -> None:
-        """Keep breaking the connections that a later partition crosses. This never returns."""
+
+class _FollowingHost(SideHost):
+    """It breaks the connections that a later partition crosses, for as long as it has any."""
+
+    _follower: threading.Thread | None = None
+
+    def dial(self, family: int, address: Any) -> socket.socket:
+        sock = super().dial(family, address)
+        with self._lock:
+            if self._follower is None or not self._follower.is_alive():  # a fork leaves no thread
+                self._follower = threading.Thread(target=self._follow, name="dynacache-demo-side", daemon=True)
+                self._follower.start()
+        return sock
+
+    def _follow(self) -> None:
         while True:
             time.sleep(_POLL_S)
             self.disconnect(self._position.blocked_ports())
+            with self._lock:
+                if all(sock.fileno() < 0 for sock in self._ports):
+                    self._follower = None
+                    return
+
+
+def on_demo_side(settings: Settings) -> Settings:
+    """Return settings whose client stays on the side of its addresses, if they ask for that."""
+    if not settings.is_demo:
+        return settings
+    ports = [port for _, port in settings.addresses]
+    return attrs.evolve(settings, host=_FollowingHost(Position(state_path(), ports)))
