@@ -1,10 +1,7 @@
 """Recognizes what Django's Redis backend and django-redis have stored, and ``dynacache import`` has copied.
 
-They store a pickle, which may be compressed, or the digits of an integer. Here those are plain bytes, which an
-application can also store, and may have got from its users. So they are misses, and are never unpickled. The exception
-is a session, which is never bytes.
-
-The backend's own bytes of such a form are written as MessagePack, which tells them apart.
+Those values are plain bytes here, in whatever form their serializer had. The backend writes its own bytes as
+MessagePack, so plain bytes are misses, and are never unpickled. The exception is a session, which is never bytes.
 """
 
 import enum
@@ -23,13 +20,10 @@ from dynacache.common.wire.positions import VALUE_FLAGS_AT
 
 PICKLE: Final = re.compile(rb"\x80[\x02-\x05]")
 INTEGER: Final = re.compile(rb"-?\d{1,20}\Z")
-_COMPRESSED: Final = rb"\x78[\x01\x5e\x9c\xda]|\x1f\x8b\x08|\xfd7zXZ|\x04\x22\x4d\x18|\x28\xb5\x2f\xfd"
-"""How zlib, gzip, LZMA, LZ4 and Zstandard begin."""
-_ANY_FORM: Final = re.compile(b"|".join([PICKLE.pattern, INTEGER.pattern, _COMPRESSED]))
 
 
 class Imported(bytes):
-    """Bytes that another backend may have stored."""
+    """Bytes that the backend has not stored."""
 
     __slots__ = ()
 
@@ -59,18 +53,16 @@ def _read_presence(reply: results.Reply, default: object, wall_ms: int) -> Prese
 
 
 def marking_imports(codec: Codec) -> Codec:
-    """Return a codec that decodes such bytes as `Imported`."""
+    """Return a codec that decodes plain bytes as `Imported`."""
     if codec is BUILT_IN:  # only that very object stores models
         return codec
 
     def encode(value: Any) -> tuple[int, bytes]:
         flags, payload = codec.encode(value)
-        if flags & PAYLOAD_RAW and _ANY_FORM.match(payload):
-            return PAYLOAD_MSGPACK, encode_item(payload, 0)
-        return flags, payload
+        return (PAYLOAD_MSGPACK, encode_item(payload, 0)) if flags & PAYLOAD_RAW else (flags, payload)
 
     def decode(flags: int, payload: bytes) -> Any:
         value = codec.decode(flags, payload)
-        return Imported(value) if flags & PAYLOAD_RAW and _ANY_FORM.match(value) else value
+        return Imported(value) if flags & PAYLOAD_RAW else value
 
     return attrs.evolve(codec, encode=encode, decode=decode)

@@ -21,7 +21,7 @@ def _sequence(flags: int, payload: Payload, what: str) -> Payload | str:
         value = msgpack.unpackb(payload, strict_map_key=False)
     except (ValueError, TypeError, msgpack.UnpackException):  # TypeError: a map with unhashable keys
         value = None
-    if not isinstance(value, str):
+    if not isinstance(value, str | bytes):
         raise WrongType(f"{what}: the value is neither bytes nor text")
     return value
 
@@ -33,7 +33,8 @@ def joined(flags: int, payload: Payload, more_flags: int, more: bytes, *, is_fir
         return len(added), more
     value = _sequence(flags, payload, "append")
     if not isinstance(value, str) and not isinstance(added, str):
-        return len(value) + len(added), b"".join((value, added))
+        data = b"".join((value, added))
+        return len(data), data if flags & RAW else msgpack.packb(data)
     if isinstance(value, str) and isinstance(added, str):
         text = value + added
         return len(text), msgpack.packb(text)
@@ -48,7 +49,7 @@ def length_of(flags: int, payload: Payload) -> int:
 def cut(flags: int, payload: Payload, start: int | None, stop: int | None) -> bytes:
     """Return the payload of a Python slice of a value."""
     part = _sequence(flags, payload, "range")[start:stop]
-    return msgpack.packb(part) if isinstance(part, str) else bytes(part)
+    return bytes(part) if flags & RAW else msgpack.packb(part)
 
 
 def _kind(value: Payload | str) -> str:

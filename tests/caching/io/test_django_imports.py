@@ -14,6 +14,7 @@ from dynacache.contrib.django import DynacacheCache
 
 MENU = pickle.dumps(["tea"])
 FORMS = [MENU, b"5", b"-5", zlib.compress(MENU), gzip.compress(MENU, mtime=0), lzma.compress(MENU)]
+FORMS += [b"false", b'"tea"', b"\xc2", b""]  # JSON and MessagePack
 
 
 @pytest.fixture
@@ -40,6 +41,17 @@ def test_an_imported_value_is_a_miss(cache, importer):
         assert cache.get(number, "miss") == asyncio.run(cache.aget(number, "miss")) == "miss"
         assert cache.get_many([number]) == {}
         assert cache.get_or_set(number, lambda: "loaded") == cache.get(number) == "loaded"
+
+
+@pytest.mark.parametrize("count", [1, 7, 40])
+def test_a_read_of_many_keys_misses_imported_values(cache, importer, count):
+    importer.set_many({f":1:{number}": FORMS[number % 4] for number in range(count)})
+    for _ in range(2):  # the first read has no topology, and the second may be local
+        assert cache.get_many(range(count)) == asyncio.run(cache.aget_many(range(count))) == {}
+    cache.set("own", MENU)
+    assert cache.get_many(["absent", "own", *range(count)]) == {"own": MENU}
+    with pytest.raises(ValueError, match="not found"):
+        cache.incr_version(0)
 
 
 def test_a_plain_default_replaces_an_imported_value(cache, importer):
@@ -73,13 +85,18 @@ def test_two_adds_over_an_imported_value_have_one_winner(cache, importer, monkey
 
 
 def test_the_applications_own_bytes_are_never_taken_for_one(cache, importer):
-    for value in [*FORMS, b"", b"<html>"]:
+    for value in [*FORMS, b"<html>"]:
         cache.set("own", value)
         assert repr(cache.get("own")) == repr(cache.get_or_set("own", lambda: None)) == repr(value)
         assert importer.get(":1:own") == value
         assert (cache.has_key("own"), cache.add("own", "other")) == (True, False)
-    importer.set(":1:page", b"<html>")  # as release 0.14.0 stored it
-    assert cache.get("page") == b"<html>"
+        assert cache.set_many(dict.fromkeys("ab", value)) == []
+        assert cache.get_many("ab") == dict.fromkeys("ab", value)
+
+
+def test_the_backends_client_still_appends_to_bytes(cache):
+    cache.client.set("log", b"ab")
+    assert (cache.client.append("log", b"c"), cache.client.range("log", 1, 3)) == (3, b"bc")
 
 
 def test_an_imported_counter_goes_on(cache, importer):
@@ -99,4 +116,6 @@ def test_an_imported_session_is_read_only_by_a_site_that_uses_pickle(cache, impo
     key = "django.contrib.sessions.cacheabc"
     importer.set(f":1:{key}", pickle.dumps({"user": 7}))
     assert cache.get(key) == ({"user": 7} if cache.client.requests.codec.is_pickle else None)
+    assert cache.get_many([key]).get(key) == cache.get(key)
     assert cache.has_key(key) is cache.client.requests.codec.is_pickle
+    assert cache.get_or_set(key, dict) == ({"user": 7} if cache.client.requests.codec.is_pickle else {})
