@@ -10,7 +10,7 @@ import attrs
 from dynacache.client.calls import Call
 from dynacache.client.io.blocking.client import Client
 from dynacache.client.results import Reply
-from dynacache.common.wire.messages import DELETE, FLAG_NO_PAYLOAD, GET, MISS
+from dynacache.common.wire.messages import DELETE, FLAG_NO_PAYLOAD, FLAG_UNCOUNTED, GET, MISS
 from dynacache.common.wire.positions import MISS_REASON_AT
 from dynacache.common.wire.requests import TIMEOUT_AT, build
 from dynacache.errors import DynacacheError, OutOfMemory, ReplicasFull, UnavailableError, UncertainError
@@ -77,8 +77,9 @@ class Cluster:
     def miss_reasons(self, keys: Sequence[bytes]) -> list[int | None]:
         """Read qualified keys at strict quorum. Return the ``MissReason`` of each, or None if it exists."""
         level = int(Level.STRICT_QUORUM)
+        flags = FLAG_NO_PAYLOAD | FLAG_UNCOUNTED
         reasons = []
-        for reply in self.run(keys, lambda key: raw_call([GET, 0, key, level, 0, FLAG_NO_PAYLOAD], key)):
+        for reply in self.run(keys, lambda key: raw_call([GET, 0, key, level, 0, flags], key)):
             if isinstance(reply, DynacacheError):
                 raise reply
             reasons.append(reply[MISS_REASON_AT] if reply[0] == MISS else None)

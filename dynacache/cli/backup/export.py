@@ -29,6 +29,7 @@ from dynacache.common.wire.messages import (
     FLAG_METADATA,
     FLAG_NO_PAYLOAD,
     FLAG_RECORD,
+    FLAG_UNCOUNTED,
     GET,
     RESULT,
     SCAN,
@@ -211,11 +212,25 @@ class Exporter:
                 yield item
         for keys, count in ((disputed, _READS_AT_ONCE), (large, _LARGE_READS_AT_ONCE)):
             for start in range(0, len(keys), count):
-                for key, reply in self._read(keys[start : start + count], FLAG_RECORD):
-                    if reply[0] != RESULT:
-                        raise ProtocolError("a node has answered without records")
-                    if reply[RESULT_AT] and (item := self._item(key, reply[RESULT_AT])):
-                        yield item
+                yield from self._records(keys[start : start + count])
+
+    def read(self, namespace: str, names: Sequence[bytes]) -> Iterator[Item]:
+        """Yield those of some keys that exist."""
+        keys = [qualify(namespace, name) for name in names]
+        return self._values(keys) if namespace in self.strong else self._records(keys)
+
+    def _records(self, keys: Sequence[bytes]) -> Iterator[Item]:
+        for key, reply in self._read(keys, FLAG_RECORD):
+            if reply[0] != RESULT:
+                raise ProtocolError("a node has answered without records")
+            if reply[RESULT_AT] and (item := self._item(key, reply[RESULT_AT])):
+                yield item
+
+    def _values(self, keys: Sequence[bytes]) -> Iterator[Item]:
+        for key, reply in self._read(keys, FLAG_METADATA | FLAG_UNCOUNTED):
+            if reply[0] == VALUE:
+                value = Value(reply[VALUE_FLAGS_AT], reply[VALUE_PAYLOAD_AT], reply[VALUE_METADATA_AT][META_EXPIRE_MS])
+                yield Item(*split(key), Entry(PLAIN, self.clock, [value]).packed())
 
     def _without_shadowed(self, keys: list[bytes]) -> list[bytes]:
         """Leave out each wrongly escaped key whose name belongs to another key, which a restore could overwrite."""
@@ -250,19 +265,8 @@ class Exporter:
 
     def _strong(self, namespace: str) -> Iterator[Item]:
         names = self.cluster.client.namespace(namespace).scan()
-        while keys := [qualify(namespace, name) for name in islice(names, _READS_AT_ONCE)]:
-            for key, reply in self._read(keys, FLAG_METADATA):
-                if reply[0] == VALUE:
-                    entry = Entry(
-                        PLAIN,
-                        self.clock,
-                        [
-                            Value(
-                                reply[VALUE_FLAGS_AT], reply[VALUE_PAYLOAD_AT], reply[VALUE_METADATA_AT][META_EXPIRE_MS]
-                            )
-                        ],
-                    )
-                    yield Item(*split(key), entry.packed())
+        while batch := list(islice(names, _READS_AT_ONCE)):
+            yield from self.read(namespace, batch)
 
 
 def _is_same(first: bytes, second: bytes | None) -> bool:

@@ -49,11 +49,11 @@ class Loader:
     refusals: list[tuple[Item, str]] = attrs.field(factory=list, init=False)
     """The first few refused keys, with the reason."""
     survival: Survival = attrs.field(init=False)
-    _strong: frozenset[str] = attrs.field(init=False)
+    strong: frozenset[str] = attrs.field(init=False)
     _offset_ms: int = attrs.field(init=False)
 
     def __attrs_post_init__(self) -> None:
-        self._strong = frozenset(name for name, each in self.cluster.namespaces().items() if each["mode"] == STRONG)
+        self.strong = frozenset(name for name, each in self.cluster.namespaces().items() if each["mode"] == STRONG)
         self._offset_ms = milliseconds(self.cluster.facts()["clock"]) - wall_ms_now()
         self.survival = Survival(self.cluster, self.now_ms)
 
@@ -64,7 +64,7 @@ class Loader:
     def load(self, items: Iterable[Item], advance: Callable[[int], None]) -> None:
         """Write items, calling ``advance`` with the size of each batch. Raises if denied, full or down."""
         for batch in _batches(items):
-            sent = [item for item in batch if item.namespace not in self._strong or self._fits_strong(item)]
+            sent = [item for item in batch if item.namespace not in self.strong or self._fits_strong(item)]
             sent = self._without_deleted(sent)
             for item, reply in zip(sent, self.cluster.run(sent, self._call), strict=True):
                 if isinstance(reply, RequestError) and not isinstance(reply, PermissionDenied):
@@ -101,7 +101,7 @@ class Loader:
 
     def _without_deleted(self, items: list[Item]) -> list[Item]:
         """Count and leave out the strong keys that exist or may have been deleted. ``RESTORE`` checks the others."""
-        doubtful = self._strong - self.created
+        doubtful = self.strong - self.created
         asked = [item for item in items if item.namespace in doubtful]
         if self.since is None or not asked:
             return items
@@ -124,7 +124,7 @@ class Loader:
         key = qualify(item.namespace, item.key)
         level = int(Level.STRICT_QUORUM)
         condition = int(WriteCondition.NONE if self.overwrite else WriteCondition.IF_ABSENT)
-        if item.namespace in self._strong:
+        if item.namespace in self.strong:
             (value,) = unpack_entry(item.entry).values
             ttl_ms = max(1, value.expire_ms - self.now_ms()) if value.expire_ms else NEVER_MS
             fields = {"key": key, "payload_flags": value.flags, "payload": value.payload, "ttl_ms": ttl_ms}

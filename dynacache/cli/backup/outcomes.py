@@ -36,7 +36,7 @@ def load_result(
     """Return the result of a restore or import. It has failed if keys were refused or did not fit."""
     with counted_on_failure(loader):
         evicted, lost = loader.survival.losses()
-    failures += [f"{item.namespace or '.'}: {format_key(item.key[:60])}: {reason}" for item, reason in loader.refusals]
+    failures += refusal_lines(loader)
     if evicted:
         counts = ", ".join(f"{count} on {node}" for node, count in evicted.items())
         warnings.append(f"entries evicted meanwhile for lack of memory: {counts}")
@@ -49,6 +49,11 @@ def load_result(
     return Result(
         record, text, notes=tuple(notes), error=error_lines(warnings, failures), exit_code=int(bool(failures))
     )
+
+
+def refusal_lines(loader: Loader) -> list[str]:
+    """Return why the first few keys were refused."""
+    return [f"{item.namespace or '.'}: {format_key(item.key[:60])}: {reason}" for item, reason in loader.refusals]
 
 
 def error_lines(warnings: Iterable[str], failures: Iterable[str] = ()) -> str:

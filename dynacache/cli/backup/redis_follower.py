@@ -13,14 +13,26 @@ from typing import Any, Final
 import attrs
 
 from dynacache.cli.backup.cluster import Cluster
+from dynacache.cli.backup.export import Exporter
 from dynacache.cli.backup.format import Item
 from dynacache.cli.backup.loader import Loader
 from dynacache.cli.backup.redis_changes import ChangeFeed, change_feed
-from dynacache.cli.backup.redis_source import GONE, PAGE_COUNT, Destination, RedisSource, Skipped, read_keys
+from dynacache.cli.backup.redis_comparison import Comparison, Difference
+from dynacache.cli.backup.redis_source import (
+    GONE,
+    PAGE_COUNT,
+    Destination,
+    RedisSource,
+    Skipped,
+    await_primary,
+    is_detached,
+    read_keys,
+)
 from dynacache.common.namespaces.names import qualify
 from dynacache.common.wire.messages import USER_KEY_LIMIT_BYTES
 from dynacache.common.wire.patterns import compile_pattern
 from dynacache.core.backup.restoring import EXPIRED, KEPT, RESTORED
+from dynacache.types import Level
 
 _ROUND_S: Final = 0.1
 """A round of copying begins at most this often, so a hot key is not copied for each of its changes."""
@@ -37,7 +49,7 @@ class _Database:
 
 @attrs.define(eq=False)
 class Follower:
-    """Within `subscribed`, call `copy` once, and then `catch_up` again and again."""
+    """Within `subscribed`, call `copy` once, `catch_up` again and again, and then `finish` and `compare`."""
 
     source: RedisSource
     cluster: Cluster
@@ -48,6 +60,7 @@ class Follower:
     databases: dict[int, _Database] = attrs.field(factory=dict, init=False)
     _current_s: float = attrs.field(factory=time.monotonic, init=False)
     """Every change before this time has been copied."""
+    _began_s: float = attrs.field(default=0.0, init=False)
     _outcomes: dict[bytes, str] = attrs.field(factory=dict, init=False)
     _stack: contextlib.ExitStack = attrs.field(factory=contextlib.ExitStack, init=False)
     _server: Any = attrs.field(init=False)
@@ -88,8 +101,8 @@ class Follower:
 
     def catch_up(self, report: Callable[[int], None]) -> None:
         """Copy every change that Redis has acknowledged so far. ``report`` gets the number of keys that remain."""
-        time.sleep(max(0.0, _ROUND_S - self.lag_s))
-        began_s = time.monotonic()
+        time.sleep(max(0.0, self._began_s + _ROUND_S - time.monotonic()))
+        self._began_s = time.monotonic()
         changes = self._feed.take()
         changed = changes.keys
         if self.source.pattern is not None:
@@ -99,8 +112,24 @@ class Follower:
             for start in range(0, len(keys), PAGE_COUNT):
                 report(len(keys) - start + self._feed.backlog)
                 self._copy_keys(database, keys[start : start + PAGE_COUNT])
-        self._current_s = began_s
+        if not is_detached(self._server):
+            self._current_s = self._began_s
         report(self._feed.backlog)
+
+    def finish(self, report: Callable[[int], None]) -> None:
+        """Copy the last changes. Raises UnavailableError if the source may lack some."""
+        await_primary(self._server)
+        self.catch_up(report)
+
+    def compare(
+        self, others: Iterable[int], advance: Callable[[int], None]
+    ) -> Iterator[tuple[str, Difference, list[bytes]]]:
+        """Yield the keys that differ, by namespace. ``others`` are databases that may be empty in Redis."""
+        exporter = Exporter(self.cluster, Level.STRICT_QUORUM, self.cluster.facts()["clock"], list(self.loader.strong))
+        for database in self._open_databases(*others):
+            comparison = Comparison(self.source, database.server, exporter, database.into)
+            for difference, keys in comparison.run(database.left_out, advance).items():
+                yield database.into.namespace, difference, keys
 
     def _all_keys(self, database: _Database) -> set[bytes]:
         """Return the keys that a flush may have removed, and those that Redis has now.
@@ -109,8 +138,8 @@ class Follower:
         """
         return database.imported.union(database.left_out, *self.source.pages(database.server))
 
-    def _open_databases(self) -> Iterable[_Database]:
-        for number in self.source.databases(self._server):
+    def _open_databases(self, *others: int) -> Iterable[_Database]:
+        for number in (*self.source.databases(self._server), *others):
             if number not in self.databases:
                 into = self.destination_of(number, self.loader.now_ms)
                 self.databases[number] = _Database(self._stack.enter_context(self.source.connected(number)), into)

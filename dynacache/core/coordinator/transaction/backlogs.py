@@ -23,7 +23,7 @@ from dynacache.core.runtime.turn import Turn
 PUSHES: Final = frozenset(
     number for number, operation in OPERATIONS.items() if operation.name in ("list.push_left", "list.push_right")
 )
-_COUNTED_SHARE: Final = 1 / 128
+COUNTED_SHARE: Final = 1 / 128
 """The share of the size limit from which a collection counts."""
 
 
@@ -48,7 +48,7 @@ class Backlogs:
             return
         store = self.local.store.store
         head = prefix_of(key)
-        least_bytes = _COUNTED_SHARE * self.turn.value_limit_bytes
+        least_bytes = COUNTED_SHARE * self.turn.value_limit_bytes
         for other, record in store.live.large_collections(partition, store.groups.policy_of(key).main):
             if size_bytes > self._limit_bytes:
                 break
