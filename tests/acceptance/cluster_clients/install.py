@@ -1,7 +1,7 @@
 """Installs the libraries and builds their drivers: `python -m tests.acceptance.cluster_clients.install FOLDER`.
 
-The tests install ioredis, go-redis, Lettuce and Valkey GLIDE for each run. To do that only once, run this command, and
-set DYNACACHE_TEST_CLUSTER_CLIENTS to its folder.
+The tests install ioredis, go-redis, Lettuce, Jedis, Redisson and Valkey GLIDE for each run. To do that only once, run
+this command, and set DYNACACHE_TEST_CLUSTER_CLIENTS to its folder.
 """
 
 import os

@@ -1,53 +1,40 @@
-"""Runs commands through a Python library that uses Sentinel. Arguments: library, password, sentinels as HOST:PORT.
+"""Runs commands through a Python library with the guide's settings for Sentinel.
 
-Like the other drivers, it reads a command from each line, and prints `+` and the reply, or `-` and the error.
+Arguments: library, password, service, sentinels as HOST:PORT. CA_FILE in the environment turns TLS on. Like the other
+drivers, it reads a command from each line, and prints `+` and the reply, or `-` and the error.
 """
 
 import contextlib
+import os
+import re
 import sys
+import types
+from pathlib import Path
 
-import redis
-from redis.backoff import ExponentialBackoff
-from redis.retry import Retry
-from redis.sentinel import SentinelManagedConnection
-
-LIBRARY, PASSWORD, *ADDRESSES = sys.argv[1:]
-SENTINELS = [(host, int(port)) for host, port in (each.split(":") for each in ADDRESSES)]
-ASKING = {"password": PASSWORD, "socket_timeout": 1}
-RETRY = Retry(ExponentialBackoff(1, 0.05), 5)
+GUIDE = Path(__file__).parents[3] / "docs/guides/redis-connecting.md"
 
 
-class AskAgain(SentinelManagedConnection):
-    """As in the guide."""
-
-    def _connect(self):
-        self.host, self.port = self.connection_pool.get_master_address()
-        return super()._connect()
-
-
-RETRYING = {"retry": RETRY, "connection_class": AskAgain}
-
-
-def redis_py(_):
-    sentinel = redis.Sentinel(SENTINELS, sentinel_kwargs=ASKING)
-    return sentinel.master_for("mymaster", password=PASSWORD, socket_timeout=2, **RETRYING).execute_command
+def guide_settings(token, service, nodes, ca_file=None):
+    """Run the guide's blocks as one module, changed as a reader would change them."""
+    text = "".join(re.findall(r"^```py\n(.*?)^```", GUIDE.read_text("utf-8"), re.DOTALL | re.MULTILINE))
+    text = re.sub(r"(?m)^nodes = .*", f"nodes = {nodes!r}", text).replace("mymaster", service)
+    if ca_file:
+        text = text.replace("\noptions = {", f"\noptions = {{'ssl': True, 'ssl_ca_certs': {ca_file!r}, ")
+    module = sys.modules["guide"] = types.ModuleType("guide")
+    module.token = token
+    exec(text, vars(module))
+    return module
 
 
-def django_redis(_):
+def redis_py(guide, _):
+    return guide.client.execute_command
+
+
+def django_redis(guide, _):
     from django.conf import settings
     from django.core.cache import cache
 
-    options = {
-        "CLIENT_CLASS": "django_redis.client.SentinelClient",
-        "CONNECTION_POOL_KWARGS": RETRYING,
-        "PASSWORD": PASSWORD,
-        "SENTINELS": SENTINELS,
-        "SENTINEL_KWARGS": ASKING,
-        "SOCKET_TIMEOUT": 2,
-    }
-    default = {"BACKEND": "django_redis.cache.RedisCache", "LOCATION": "redis://mymaster/0", "OPTIONS": options}
-    factory = "django_redis.pool.SentinelConnectionFactory"
-    settings.configure(CACHES={"default": default}, DJANGO_REDIS_CONNECTION_FACTORY=factory)
+    settings.configure(**{name: value for name, value in vars(guide).items() if name.isupper()})
     methods = {
         "GET": cache.get,
         "SET": lambda key, value: cache.set(key, int(value), None),
@@ -56,31 +43,30 @@ def django_redis(_):
     return lambda name, *words: methods[name](*words)
 
 
-def celery(stack):
+def celery(guide, stack):
     """Each command is a task, which a worker in this process runs."""
     from celery import Celery
     from celery.contrib.testing.worker import start_worker
     from celery.result import AsyncResult
 
     del AsyncResult.__del__  # It deadlocks if the garbage collector runs during a SUBSCRIBE, also on Redis.
-    url = ";".join(f"sentinel://:{PASSWORD}@{each}/1" for each in ADDRESSES)
-    options = {"master_name": "mymaster", "sentinel_kwargs": ASKING, "socket_timeout": 2, "socket_connect_timeout": 2}
-    app = Celery(broker=url, backend=url)
-    app.conf.update(broker_transport_options=options, result_backend_transport_options=options, redis_socket_timeout=2)
-    execute = redis_py(stack)
+    app = Celery()
+    app.conf.update({name: value for name, value in vars(guide).items() if re.match("(broker|result|redis)_", name)})
 
     @app.task(name="execute")
     def task(*words):
-        return execute(*words)
+        return guide.client.execute_command(*words)
 
     stack.enter_context(start_worker(app, perform_ping_check=False, loglevel="CRITICAL"))
     return lambda *words: task.apply_async(words, expires=5).get(5, disable_sync_subtasks=False)
 
 
-def main():
+def main(library, token, service, *addresses):
     output = sys.stdout  # Celery replaces it
+    nodes = [(host, int(port)) for host, port in (each.split(":") for each in addresses)]
+    guide = guide_settings(token, service, nodes, os.environ.get("CA_FILE"))
     with contextlib.ExitStack() as stack:
-        execute = {"redis-py": redis_py, "django-redis": django_redis, "celery": celery}[LIBRARY](stack)
+        execute = {"redis-py": redis_py, "django-redis": django_redis, "celery": celery}[library](guide, stack)
         for line in sys.stdin:
             try:
                 reply = execute(*line.split())
@@ -91,4 +77,4 @@ def main():
 
 
 if __name__ == "__main__":
-    main()
+    main(*sys.argv[1:])

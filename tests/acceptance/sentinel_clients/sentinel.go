@@ -1,4 +1,4 @@
-// As python_driver.py, through go-redis. Arguments: password, sentinels as HOST:PORT.
+// As python_driver.py, through go-redis. Arguments: password, service, sentinels as HOST:PORT.
 package main
 
 import (
@@ -14,8 +14,8 @@ import (
 
 func main() {
 	client := redis.NewFailoverClient(&redis.FailoverOptions{
-		MasterName:       "mymaster",
-		SentinelAddrs:    os.Args[2:],
+		MasterName:       os.Args[2],
+		SentinelAddrs:    os.Args[3:],
 		Password:         os.Args[1],
 		SentinelPassword: os.Args[1],
 		ReadTimeout:      time.Second,

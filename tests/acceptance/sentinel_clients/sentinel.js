@@ -1,10 +1,10 @@
-// As python_driver.py, through ioredis. Arguments: password, sentinels as HOST:PORT.
+// As python_driver.py, through ioredis. Arguments: password, service, sentinels as HOST:PORT.
 const readline = require("node:readline");
 const Redis = require("ioredis");
 
-const [password, ...addresses] = process.argv.slice(2);
+const [password, name, ...addresses] = process.argv.slice(2);
 const redis = new Redis({
-  name: "mymaster",
+  name,
   sentinels: addresses.map((each) => each.split(":")).map(([host, port]) => ({ host, port: Number(port) })),
   password,
   sentinelPassword: password,

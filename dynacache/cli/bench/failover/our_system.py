@@ -12,19 +12,17 @@ from dynacache.cli.harness.local_cluster import agreed
 from dynacache.cli.harness.processes import dynacache_command
 from dynacache.client.io.blocking.client import Client
 from dynacache.common.parsing import format_address
-from dynacache.core.redis.sentinel import SERVICE
 from dynacache.errors import DynacacheError
 
 
 class Dynacache:
     """One node on each host."""
 
-    def __init__(self, hosts: Hosts) -> None:
+    def __init__(self, hosts: Hosts, *more_flags: str) -> None:
         ports = hosts.ports
         native = {host: (hosts.address(host), next(ports)) for host in HOSTS}
         self._resp = {host: (hosts.address(host), next(ports)) for host in HOSTS}
-        self.sentinels = [self._resp[host] for host in (FAILING, *HEALTHY)]
-        """A sentinel names a node of its own zone, so its clients begin at the failing host."""
+        self.sentinels = [self._resp[host] for host in HOSTS]
         self._addresses = [format_address(*each) for each in native.values()]
         self.secret = secrets.token_hex(16)
         secret_file = hosts.folder / "secret"
@@ -42,7 +40,7 @@ class Dynacache:
                 "memory": "256MiB",
             }
             flags = [f"--{name}={value}" for name, value in options.items()]
-            hosts.install(host, dynacache_command("serve", *flags))
+            hosts.install(host, dynacache_command("serve", *flags, *more_flags))
 
     def form(self) -> None:
         """Do nothing, because the nodes find each other."""
@@ -70,18 +68,18 @@ class Dynacache:
 
 
 def _sentinel_client(addresses: Sequence[tuple[str, int]], secret: str) -> Any:
-    """Return a client as the guide sets it up. Without the subclass, a retry goes to the node that has failed."""
+    """Return a client that works as the guide's does. It asks for the failing host's zone, so it begins there."""
     redis = importlib.import_module("redis")
     base: Any = redis.SentinelManagedConnection
 
     class AskAgain(base):  # type: ignore[misc]
-        def _connect(self) -> Any:
-            self.host, self.port = self.connection_pool.get_master_address()
-            return super()._connect()
+        def send_packed_command(self, *args: Any, **kwargs: Any) -> None:
+            self.connect()
+            super().send_packed_command(*args, **kwargs)
 
     sentinels = redis.Sentinel(addresses, sentinel_kwargs={**ASKING_SENTINELS, "password": secret})
     retry = redis.Redis().get_retry()
-    return sentinels.master_for(SERVICE.decode(), password=secret, retry=retry, connection_class=AskAgain)
+    return sentinels.master_for(FAILING, password=secret, retry=retry, connection_class=AskAgain)
 
 
 def _redis_client(addresses: Sequence[tuple[str, int]], secret: str) -> Any:

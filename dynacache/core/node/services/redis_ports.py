@@ -46,14 +46,18 @@ class RedisPorts:
         announcement: ClusterPort | RedisPort = unpack(self.row, message)
         self._record(peer, announcement)
 
-    def addresses(self) -> dict[NodeId, Address]:
-        """Return the addresses of the nodes that clients should use now, which may include this one."""
+    def offered(self) -> dict[NodeId, Address]:
+        """Return the addresses that members have announced and not withdrawn, which may include this node's."""
         entries = self.members.table.entries
         return {
             node_id: (host, port)
             for node_id, (generation, host, port) in sorted(self._announcements.items())
-            if port and self._is_active(node_id) and entries[node_id].generation == generation
+            if port and self._is_member(node_id) and entries[node_id].generation == generation
         }
+
+    def addresses(self) -> dict[NodeId, Address]:
+        """Return those of them that clients should use now."""
+        return {node_id: address for node_id, address in self.offered().items() if self._is_active(node_id)}
 
     def last_addresses(self) -> dict[NodeId, Address]:
         """Return the latest address of each peer that has announced one, even if it is down or has withdrawn it."""
@@ -63,13 +67,16 @@ class RedisPorts:
             if node_id in self.members.peers
         }
 
+    def _is_member(self, node_id: NodeId) -> bool:
+        return node_id == self.cluster.node_id or node_id in self.members.peers
+
     def _is_active(self, node_id: NodeId) -> bool:
         if node_id in self.cluster.routes.standby:
             return False
         if node_id == self.cluster.node_id:
             return True
         links = self.cluster.links
-        return node_id in self.members.peers and links.usable(node_id) and links.link(node_id).health.rules.coordinates
+        return links.usable(node_id) and links.link(node_id).health.rules.coordinates
 
     def _record(self, node_id: NodeId, announcement: ClusterPort | RedisPort) -> bool:
         """Return whether the announcement is new."""

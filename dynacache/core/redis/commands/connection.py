@@ -9,7 +9,6 @@ from dynacache.common.namespaces.names import check_name
 from dynacache.core.redis import native
 from dynacache.core.redis.arguments import integer, one_of, syntax_error, wrong_count
 from dynacache.core.redis.client import Caller, Client
-from dynacache.core.redis.commands import sentinel
 from dynacache.core.redis.mapping import DATABASES, namespace_of_database
 from dynacache.core.redis.plans import Script
 from dynacache.core.redis.replies import OK, CommandError, Reply, Text, shown
@@ -167,8 +166,6 @@ def _hello(client: Client, version: bytes | None = None, *rest: bytes) -> Script
             "NOAUTH HELLO must be called with the client already authenticated, or with AUTH."
             f" {SENTINELS_NEED_PASSWORD}"
         )
-    if not client.is_cluster and client.shared.assignments.has_asked(client.address):
-        sentinel.require_candidates(client)  # Lettuce tries another sentinel only if the handshake fails
     if name is not None:
         _set_label(client, name, label="name")
     client.protocol = protocol

@@ -19,7 +19,7 @@ from dynacache.core.redis.client import Client, Shared
 from dynacache.core.security.rules import ADMIN, EVERYTHING, Rule, require
 from dynacache.errors import AuthenticationFailed, NotReady
 from dynacache.server.gateway.resp.cluster_port import ClusterPort, advertised_address
-from dynacache.server.gateway.resp.connections import RespConnection, RespListener
+from dynacache.server.gateway.resp.connections import RespListener
 from dynacache.server.gateway.resp.draining import close_gracefully
 from dynacache.server.gateway.resp.information import Fields, Information
 from dynacache.server.gateway.resp.sentinel import SentinelRunner
@@ -118,10 +118,7 @@ class RespService(NodeHost):
                 await self._sentinel.leave()
                 self._server.loop.listeners.close(self._socket)
                 with trio.move_on_after(self._server.config.network.stop_timeout_s):
-                    await close_gracefully(self._connections(is_cluster=False))
-
-    def _connections(self, *, is_cluster: bool) -> list[RespConnection]:
-        return [each for each in self._listener.connections.values() if each.session.client.is_cluster == is_cluster]
+                    await close_gracefully(self._listener.connections_on(is_cluster=False))
 
     async def _close_while_drained(self, nursery: trio.Nursery) -> None:
         closed_until_s = {False: 0.0, True: 0.0}  # by whether the connections are on the cluster port
@@ -132,7 +129,7 @@ class RespService(NodeHost):
                 continue
             has_left_map = self._cluster_port is not None and self._cluster_port.has_left
             for is_cluster in (False, True) if has_left_map else (False,):
-                clients = self._connections(is_cluster=is_cluster)
+                clients = self._listener.connections_on(is_cluster=is_cluster)
                 due = [each for each in clients if closed_until_s[is_cluster] <= each.connection.opened_s < now_s]
                 nursery.start_soon(close_gracefully, due)
                 closed_until_s[is_cluster] = now_s
