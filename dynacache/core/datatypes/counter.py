@@ -6,7 +6,7 @@ when read.
 
 A set or delete supersedes the cells that it saw. An increment advances the clock but keeps its cell's dot, so it is
 superseded with the subtotal that it adds to. Under a new dot it would bring that subtotal back. A cell that the set or
-delete has not seen at all survives.
+delete has not seen at all survives, so a coordinator begins one when it loses an owner (``transaction.subtotals``).
 
 A key has one TTL, which an increment sets on every cell and on the register (``ttl_changes``). A cell also inherits the
 key's tags. After an invalidation, an actor's next cell starts at zero. If the actor missed the invalidation, its whole
