@@ -53,6 +53,7 @@ from . import (
     i41_one_winner,
     i42_moves,
     i43_shared_keys,
+    i44_contexts,
 )
 
 __all__ = ["CHECKERS", "Checker", "check_all", "undecided"]
@@ -103,6 +104,7 @@ CHECKERS: Final[Mapping[str, Checker]] = {
     "I41": i41_one_winner.check,
     "I42": i42_moves.check,
     "I43": i43_shared_keys.check,
+    "I44": i44_contexts.check,
 }
 """Invariant to its checker."""
 

@@ -46,6 +46,7 @@ NAMES: Final = {
     "I41": "a race has one winner",
     "I42": "a move wins once and loses nothing",
     "I43": "concurrent Redis clients get Redis's answers",
+    "I44": "a write replaces what it has read",
     "P10": "no node raises an exception",
 }
 

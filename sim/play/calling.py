@@ -8,7 +8,7 @@ from typing import Final, TypeVar
 
 import attrs
 
-from dynacache.errors import DynacacheError
+from dynacache.errors import DynacacheError, UnavailableError, UncertainError
 
 from ..hosting.client import Client
 from .history import Remains, decode_value, encode_value
@@ -102,6 +102,16 @@ class Caller:
             case Kind.POP:
                 call.value = client.list(key).pop_left()
                 call.is_declined = call.value is None
+            case Kind.MERGE:
+                self._merge(client, call)
+
+    def _merge(self, client: Client, call: Call) -> None:
+        try:
+            found = client.fetch(call.key, siblings=True)
+        except UncertainError as error:
+            raise UnavailableError("the read has failed, so nothing was written") from error
+        call.merged = tuple(sorted(map(decode_value, found.values)))
+        client.set(call.key, self._next_value(call), context=found.version, ttl=self.load.ttl_s)
 
     def _function_of(self, client: Client) -> Callable[[str, str, Call], bytes]:
         def query(key: str, tag: str, call: Call) -> bytes:

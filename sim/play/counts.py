@@ -29,6 +29,8 @@ OPTIONAL: Final = {
     "expired_locks": (Kind.LOCK,),
     "failed_pushes": (Kind.PUSH,),
     "failed_pops": (Kind.POP,),
+    "failed_merges": (Kind.MERGE,),
+    "resolved_conflicts": (Kind.MERGE,),
     "lost_jobs": QUEUEING,
     "jobs_taken_twice": (Kind.POP,),
 }
@@ -63,6 +65,7 @@ class Totals(NamedTuple):
     failed_locks: int = 0
     failed_pushes: int = 0
     failed_pops: int = 0
+    failed_merges: int = 0
     stale_reads: int = 0
     deleted_reads: int = 0
     invalidated_reads: int = 0
@@ -80,6 +83,7 @@ class Totals(NamedTuple):
     jobs_taken_twice: int = 0
     lost_to_concurrent: int = 0
     concurrent_versions: int = 0
+    resolved_conflicts: int = 0
     hints: int = 0
     hint_repairs: int = 0
     read_repairs: int = 0
@@ -137,6 +141,7 @@ class Run:
         writes = {Value(call.key, call.value): call for call in calls if call.stores_value and call.is_acknowledged}
         unread = {Value(key, 0) for key in KEYS_AT_REST if key not in history.remains.at_rest}
         lost = {writes[value] for value in versions.lost(set(writes)) | unread}
+        hidden = (writes[value] for value in versions.hidden if value in writes)
         clock_error_s = scenario.clock_skew_ms / 1000 + _ROUNDING_S
         return cls(
             scenario,
@@ -145,7 +150,7 @@ class Run:
             versions,
             reads=judged(calls, scenario.load, clock_error_s),
             lost=lost,
-            hidden={writes[value] for value in versions.hidden if value in writes} - lost,
+            hidden={call for call in hidden if call.kind is not Kind.MERGE} - lost,
             lost_increments=updates.lost_increments(calls, history.remains),
             lost_members=updates.lost_members(calls, history.remains),
             second_winners=updates.second_winners(calls, (scenario.load.ttl_s or math.inf) - clock_error_s),
@@ -184,6 +189,7 @@ class Run:
             jobs_taken_twice=len(self.jobs.taken_twice),
             lost_to_concurrent=len(self.hidden),
             concurrent_versions=len(self.versions.concurrent),
+            resolved_conflicts=sum(call.resolves_conflict for call in self.calls),
             hints=self.history.hints,
             hint_repairs=repairs[Repair.HINT],
             read_repairs=repairs[Repair.READ],

@@ -3,7 +3,7 @@
 Gets, sets, deletes and touches use the keys ``k1``, ``k2`` and so on, each of which has a value before the run begins.
 Counters are named in the same way with ``c``, sets with ``s``, cached results with ``f``, locks with ``l``, and lists
 with ``q``. With ``add``, every client claims ``job1``, then ``job2`` and so on. The keys have the tags ``t1`` to
-``t10`` in turn.
+``t10`` in turn. A ``merge`` reads ``cart1`` or the like with its siblings, and sets it with that context.
 
 Without a ``ttl``, a lock has 30 s. Counters and sets get at least a day, so that they can be checked at the end.
 """
@@ -37,6 +37,7 @@ class Kind(enum.StrEnum):
     LOCK = "lock"
     PUSH = "push"
     POP = "pop"
+    MERGE = "merge"
 
     @property
     def plural(self) -> str:
@@ -52,7 +53,7 @@ class Kind(enum.StrEnum):
 REMOVALS: Final = (Kind.DELETE, Kind.INVALIDATE_TAG)
 QUEUEING: Final = (Kind.PUSH, Kind.POP)
 _READING: Final = (Kind.GET, Kind.CACHED)
-_STORING: Final = frozenset({Kind.SET, Kind.ADD})
+_STORING: Final = frozenset({Kind.SET, Kind.ADD, Kind.MERGE})
 _LETTERS: Final = {
     Kind.GET: "k",
     Kind.SET: "k",
@@ -64,6 +65,7 @@ _LETTERS: Final = {
     Kind.LOCK: "l",
     Kind.PUSH: "q",
     Kind.POP: "q",
+    Kind.MERGE: "cart",
 }
 _PLURALS: Final = {
     Kind.ADD_MEMBER: "member additions",
@@ -104,6 +106,8 @@ class Call:
     has_loaded: bool = False
     """It ran the cached function, which stands for a query of the database."""
     hold: Hold | None = None
+    merged: tuple[int, ...] = ()
+    """The values that a merge has read."""
 
     @property
     def is_write(self) -> bool:
@@ -119,6 +123,11 @@ class Call:
     def is_acknowledged(self) -> bool:
         """Whether it is a write that succeeded."""
         return self.is_write and not self.error and not self.is_declined
+
+    @property
+    def resolves_conflict(self) -> bool:
+        """Whether it is a merge that has replaced several values."""
+        return len(self.merged) > 1 and self.is_acknowledged
 
     @property
     def is_uncertain(self) -> bool:

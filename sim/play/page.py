@@ -118,5 +118,6 @@ def _calls_by_count(run: Run) -> dict[str, Collection[Call]]:
         "lost_jobs": run.jobs.lost,
         "jobs_taken_twice": run.jobs.repeated_pops,
         "lost_to_concurrent": run.hidden,
+        "resolved_conflicts": [call for call in calls if call.resolves_conflict],
         SLOWEST: [call for call in calls if call.end_s - call.begin_s > limit_s],
     }

@@ -56,6 +56,7 @@ _COUNTS: Final = (
     Count("jobs_taken_twice", "Jobs taken twice", "popped again, or back in the final queue"),
     Count("lost_to_concurrent", "Lost to a concurrent write", "kept as a sibling, but get returns the other value"),
     Count("concurrent_versions", "Concurrent versions", "values that a replica held side by side"),
+    Count("resolved_conflicts", "Resolved conflicts", "merges that replaced several siblings"),
     Count("hints", "Hints", "writes kept for an owner that was away"),
     Count("hint_repairs", "Repairs by hints", "replicas updated by hinted handoff"),
     Count("read_repairs", "Repairs by reads", "replicas that a read found outdated"),

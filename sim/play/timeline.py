@@ -110,6 +110,12 @@ def _shown(run: Run, recording: Recording, call: Call, requests: Sequence[Messag
     for flaw, mark in _remarks(run, call):
         shown.flaws += [] if flaw is None or flaw in shown.flaws else [flaw]
         shown.marks += [mark] if mark else []
+    if call.resolves_conflict:
+        siblings = " and ".join(f"v{number}" for number in call.merged)
+        shown.resolves_conflict = True
+        shown.why = (
+            f"{call.client} read the siblings {siblings}, so {value} replaces them all."
+        )
     return shown
 
 

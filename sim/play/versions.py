@@ -13,6 +13,7 @@ from ..recording.history import StoreCause
 from ..recording.ledger import Ledger, Seen, covered
 from ..recording.states import decode
 from .history import History, decode_value
+from .load import Kind
 
 _NOTHING = State({}, frozenset(), {})
 _ENDING = (StoreCause.EXPIRE, StoreCause.INVALIDATE)
@@ -46,6 +47,8 @@ class Versions:
             for each in events
         ]
         self._final = {(each.key, each.node): each.state for each in self._changes if not each.hint_for}
+        merges = (call for call in history.calls if call.kind is Kind.MERGE and call.value is not None)
+        self._merged = {Value(call.key, call.value): call.merged for call in merges}
         self.stored: set[Value] = set()
         self.concurrent: set[Value] = set()
         """The values that a replica held beside another."""
@@ -117,6 +120,8 @@ class Versions:
         explained |= {dot for dot in values if (key, dot) in self._ended}
         for dot in reversed(values):  # a successor is created later, so it is decided first
             for successor in ledger.superseders.get((stored_key, dot), ()):
+                if values[dot].number not in self._merged.get(values[successor], [values[dot].number]):
+                    continue  # a merge replaces only what it has read
                 is_overwritten = values[successor] in acknowledged and values[successor] != values[dot]
                 is_deleted = values[successor].number is None
                 if is_overwritten or is_deleted or successor in explained:

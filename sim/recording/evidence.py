@@ -12,6 +12,7 @@ from dynacache.common.versioning.actors import Dot
 
 from ..faults.schedule import Fault
 from ..options import Options
+from .carts import Visit
 from .consensus import ConsensusHistory
 from .crowds import CrowdWrite
 from .history import OperationRecord, StoreEvent
@@ -323,6 +324,7 @@ class Evidence:
     crowd_writes: tuple[CrowdWrite, ...] = attrs.field(default=(), kw_only=True)
     started_refusals: tuple[tuple[str, str], ...] = attrs.field(default=(), kw_only=True)
     """Each node that has started a request that it had refused as busy, and that request."""
+    visits: tuple[Visit, ...] = attrs.field(default=(), kw_only=True)
     races: tuple[Race, ...] = attrs.field(default=(), kw_only=True)
     store_events: tuple[StoreEvent, ...] = ()
     replaced_events: tuple[StoreEvent, ...] = ()

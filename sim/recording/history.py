@@ -61,6 +61,8 @@ class OperationKind(enum.StrEnum):
     """The writes of one cluster connection under one hash tag."""
     CROWD = "crowd"
     """The writes of one connection while a node is slow; it leaves records of ``recording.crowds``."""
+    CART = "cart"
+    """A read with siblings, and a write with its context; it leaves a record of ``recording.carts``."""
     RACE = "race"
     """A write that meets a pause, and an overwrite; it leaves a record of ``recording.races``."""
     SUBSCRIBE = "subscribe"

@@ -25,6 +25,7 @@ from .labels import Marker, Subject, name_of
 from .messages import Message, Topic
 from .recording import ALIVE, PAUSED, UP, Fate, Recording
 from .replicas import Birth, Change, has_seen, is_delete, name_version, payload_of, siblings_of
+from .requests import has_context
 
 UNKNOWN: Final = "the recording does not show why"
 _NEVER: Final = Moment(math.inf)
@@ -197,6 +198,8 @@ def _why_concurrent(recording: Recording, key: Subject, earlier_dot: Dot, later_
     if earlier.moment.at_s <= recording.complete_since_s:
         return f"{made} beside {earlier.name}, and {UNKNOWN}."
     if _knows(recording, later.node, earlier, before):
+        if any(has_context(each.wire) and later_dot in dots_of(recording, [each]) for each in recording.messages[key]):
+            return f"{made} and left {earlier.name} beside it, because its writer had not read that."
         return f"{made} and left {earlier.name} beside it although it had seen that, and {UNKNOWN}."
     births = recording.replicas(key).births
     same = [

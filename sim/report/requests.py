@@ -7,6 +7,7 @@ from dynacache.common.datatypes.operations import OPERATIONS
 from dynacache.common.namespaces.names import without_factor
 from dynacache.common.wire import messages as kinds
 from dynacache.common.wire.codec import Message
+from dynacache.common.wire.metadata import META_SIBLINGS
 from dynacache.common.wire.replies import Batched, Done, Error, Hits, Miss, Number, Result, Value
 from dynacache.common.wire.requests import REQUESTS, build, field_of, single_writes
 from dynacache.common.wire.rows import build as build_reply
@@ -90,7 +91,13 @@ def terms_of(request: Message) -> str:
     """Say what condition and consistency level a request names, to follow its action."""
     fields = REQUESTS[request[0]].fields
     condition, level = (field_of(request, name) if name in fields else 0 for name in ("condition", "level"))
-    return _CONDITIONS.get(condition, "") + _LEVELS.get(level, "")
+    terms = " with a context" if has_context(request) else _CONDITIONS.get(condition, "")
+    return terms + _LEVELS.get(level, "")
+
+
+def has_context(request: Message) -> bool:
+    """Return whether a request is a write that replaces only what its caller has read."""
+    return request[0] in (kinds.SET, kinds.DELETE) and bool((field_of(request, "flags") or 0) & kinds.FLAG_CONTEXT)
 
 
 def outcome_of(request: Message, reply: Message, namer: ValueNamer) -> tuple[str, str]:
@@ -98,7 +105,9 @@ def outcome_of(request: Message, reply: Message, namer: ValueNamer) -> tuple[str
     match reply[0]:
         case kinds.VALUE:
             value = unpack(Value, reply)
-            return "yes" if _only_asks(request) else namer(value.payload_flags, value.payload), ""
+            siblings = (value.metadata or {}).get(META_SIBLINGS, ())
+            values = [(value.payload_flags, value.payload), *((flags, payload) for flags, payload, _ in siblings)]
+            return "yes" if _only_asks(request) else " | ".join(namer(*each) for each in values), ""
         case kinds.MISS:
             return "a miss", _REASONS.get(unpack(Miss, reply).reason, "")
         case kinds.DONE:

@@ -126,7 +126,8 @@ def _traffic(recording: Recording, messages: Sequence[Message], calls: Sequence[
         yield from late
     for call, reply in endings.items():
         text = result_of(recording, call)
-        why = call.why if Flaw.STALE in call.flaws else ""  # a conflict is explained where the versions meet
+        is_explained_here = Flaw.STALE in call.flaws or call.resolves_conflict
+        why = call.why if is_explained_here else ""  # a conflict is explained where the versions meet
         if reply is None or reply.frame.arrived is None:
             yield Row(Moment(call.end_s), Kind.RESULT, (call.client,), call.outcome, text, call=call, why=why)
         else:

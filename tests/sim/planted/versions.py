@@ -16,12 +16,20 @@ from dynacache.common.versioning.kernel import State, Version
 from dynacache.core.coordinator.read.operation import ReadOperation
 from dynacache.core.node import Node
 from dynacache.core.versioning.records import packed, writing
+from sim.directed.carts import shared_carts
 from sim.directed.script import Script
 from sim.recording.history import OperationKind
 from sim.runner.run import Scenario
 from tests.sim.planted.bug import Bug, Patch
 
 Merge = Callable[[State, State], State]
+
+
+def _supersede_all(original: Callable[..., State]) -> Callable[..., State]:
+    def write(state: State, dot: Dot, version: Version, context: Mapping[Actor, int] | None) -> State:
+        return original(state, dot, version, context and kernel.join_context(state.context, context))
+
+    return write
 
 
 def _reuse_actors(original: Callable[..., None]) -> Callable[..., None]:
@@ -217,6 +225,11 @@ BUGS = (
         "a plain set leaves siblings", "I4",
         "a write without context supersedes nothing when there are siblings",
         (Patch(kernel, "write", _never_supersede),), lambda: _rounds(2),
+    ),
+    Bug(
+        "a context replaces everything", "I44",
+        "a write with a context also supersedes the versions that its writer has not read",
+        (Patch(kernel, "write", _supersede_all),), shared_carts, lambda _: False,
     ),
     Bug(
         "a touch makes a version newer", "I3",
