@@ -113,9 +113,7 @@ def _shown(run: Run, recording: Recording, call: Call, requests: Sequence[Messag
     if call.resolves_conflict:
         siblings = " and ".join(f"v{number}" for number in call.merged)
         shown.resolves_conflict = True
-        shown.why = (
-            f"{call.client} read the siblings {siblings}, so {value} replaces them all."
-        )
+        shown.why = f"{call.client} read the siblings {siblings}, so {value} replaces them all."
     return shown
 
 

@@ -1,4 +1,4 @@
-"""The consistency guide's table of calls in a network partition is true."""
+"""The reference's table of calls in a network partition is true."""
 
 import re
 from functools import partial
@@ -10,8 +10,8 @@ from tests.sim.split import five_nodes
 
 pytestmark = pytest.mark.slow
 
-GUIDE = (Path(__file__).parents[2] / "docs/guides/consistency.md").read_text()
-SECTION = GUIDE.partition("## In a network partition")[2]
+PAGE = (Path(__file__).parents[2] / "docs/reference/guarantees.md").read_text()
+SECTION = PAGE.partition("## When most owners are lost")[2].partition("###")[0]
 _, *ROWS = re.findall(r"^\| (.+?) \| (.+?) \| (.+?) \| (.+?) \| .+ \|$", SECTION, re.MULTILINE)
 ALL = {"level": "all"}
 

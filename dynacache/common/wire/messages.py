@@ -186,7 +186,7 @@ FLAG_KEEP_TTL: Final = 1 << 18
 FLAG_PRECAUTION: Final = 1 << 19
 """Of a read above ``one``: ``one`` will do if the other owners are silent for the replica timeout (version 14)."""
 FLAG_CONTEXT: Final = 1 << 20
-"""Of a SET or DELETE: replace only what ``context`` covers, and leave other versions as siblings (version 15)."""
+"""Of a SET or DELETE: replace only what ``context`` covers, which is nothing if it is one zero byte (version 15)."""
 
 # A record's flags have the same bits.
 PAYLOAD_MSGPACK: Final = 0

@@ -229,7 +229,7 @@ BUGS = (
     Bug(
         "a context replaces everything", "I44",
         "a write with a context also supersedes the versions that its writer has not read",
-        (Patch(kernel, "write", _supersede_all),), shared_carts, lambda _: False,
+        (Patch(kernel, "write", _supersede_all),), shared_carts,
     ),
     Bug(
         "a touch makes a version newer", "I3",
