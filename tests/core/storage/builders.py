@@ -10,6 +10,7 @@ from dynacache.core.storage.changes import Cause
 from dynacache.core.storage.engine import Engine
 from dynacache.core.storage.expiry.wheel import ExpiryWheel
 from dynacache.core.storage.primitives import key_hash
+from dynacache.core.storage.sealed import open_all
 from dynacache.core.storage.segments import OFFSET_BITS, Log, Queue
 from dynacache.core.storage.tables import Table
 from dynacache.core.versioning.records import packed
@@ -93,6 +94,7 @@ class NoOverwrites:
         pass
 
     def merge(self, payload, *_):
+        open_all(payload)
         return [(index, None) for index in range(0, len(payload), 2)]
 
 

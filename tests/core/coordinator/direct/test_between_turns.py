@@ -1,4 +1,4 @@
-"""A first write runs between turns. Any other conditional set or creation is a transaction, and needs a turn."""
+"""An ``add`` or a creation runs between turns. Any other conditional set or creation needs a turn."""
 
 import pytest
 
@@ -30,7 +30,7 @@ def is_idle(node):
     ("earlier", "request_of", "kind", "result", "takes_turn"),
     [
         ([], add, DONE, True, False),
-        ([plain], add, DONE, False, True),
+        ([plain], add, DONE, False, False),
         ([plain], replace, DONE, True, True),
         ([plain, lambda key: [DELETE, key]], add, DONE, True, False),
         ([], lambda key: [INCREMENT, key, 5], NUMBER, 5, False),
