@@ -129,7 +129,7 @@ def is_first_write(record: object) -> bool:
 
 
 def is_live_counter(record: bytes) -> bool:
-    """Recognise most records of kind MANY that have a counter cell and no tombstone. False decides nothing."""
+    """Recognise most records of kind MANY that have a visible cell and nothing expired. False decides nothing."""
     if not record[RECORD_FLAGS_AT] and _LONE_CELL.match(record, HEADER_BYTES + ENTRY_BYTES * record[ENTRY_COUNT_AT]):
         return True
     return plain_counter(record) is not None
