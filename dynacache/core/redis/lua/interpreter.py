@@ -26,7 +26,7 @@ from dynacache.core.redis.lua.budget import Budget
 from dynacache.core.redis.lua.conversions import single_line, to_reply
 from dynacache.core.redis.lua.helpers import HELPERS, Call, Run
 from dynacache.core.redis.lua.sources import Source
-from dynacache.core.redis.lua.values import Arguments, LuaError, LuaValue, Results, type_of
+from dynacache.core.redis.lua.values import Arguments, LuaError, LuaValue, Results, to_int64, type_of
 from dynacache.core.redis.replies import CommandError, Reply
 
 COMPILED_LIMIT_BYTES: Final = 1024 * 1024
@@ -161,7 +161,9 @@ class Interpreter:
             arguments_table = runtime.table_from(arguments)
             runtime.table()  # leaves a free reference for the table that lupa passes to `_call_host` under the limit
             runtime.set_max_memory(self._limit_bytes + _SLACK_BYTES)
-            self._start(function, keys_table, arguments_table)
+            number = self._start(function, keys_table, arguments_table)
+            if number is not None:
+                self._outcome = to_int64(number)
         except LuaFailure:  # a limit was reached in the sandbox's own code, which has not cleaned up
             self._new_state()
         finally:

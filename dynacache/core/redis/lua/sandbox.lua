@@ -280,7 +280,8 @@ local function compile(source)
     return script and setfenv(script, NOWHERE) or false, reason
 end
 
--- Passes the result to the host, as `return` or `raise`. It returns without either when the script was halted.
+-- Returns a number, which needs no memory to leave Lua. Passes any other result to the host, as `return` or `raise`. It
+-- does neither when the script was halted.
 local function run(script, keys, arguments)
     is_halted, owed, last_line = false, 0, 1
     setfenv(script, environment(keys, arguments))
@@ -288,7 +289,9 @@ local function run(script, keys, arguments)
     local is_ok, result = xpcall(script, described)
     sethook()
     setfenv(script, NOWHERE)
-    if not is_halted and (is_ok or result ~= NO_MEMORY) then
+    if is_halted then return end
+    if is_ok and type(result) == "number" then return result end
+    if is_ok or result ~= NO_MEMORY then
         host(is_ok and "return" or "raise", 2, { result, error_line })
     end
 end
