@@ -21,6 +21,7 @@ from dynacache.common.wire.replies import REPLIES
 from dynacache.common.wire.requests import REQUESTS, RID_AT
 from dynacache.common.wire.rows import unpack
 from dynacache.core.storage.changes import Repair
+from dynacache.core.storage.sealed import opened
 from dynacache.core.strong import acceptor
 
 from ..recording.frames import Frame
@@ -188,7 +189,7 @@ class Decoder:
                 yield Message(frame, without_factor(key), Topic.VOTE, "prepare", "asks for a promise")
 
     def _records(self, frame: Frame, payload: Sequence[Any], topic: Topic, label: str, text: str) -> Iterator[Message]:
-        for key, record in zip(payload[::2], payload[1::2], strict=True):
+        for key, record in zip(payload[::2], map(opened, payload[1::2]), strict=True):
             named = text.format(self._named(record))
             yield Message(frame, without_factor(key), topic, label, named, state=decode(record))
 

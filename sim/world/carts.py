@@ -8,6 +8,7 @@ import attrs
 from dynacache.client.calls import Call
 from dynacache.client.results import Fetched, Written
 from dynacache.errors import DynacacheError
+from dynacache.types import Level
 
 from ..recording.carts import Visit
 from ..recording.history import Outcome
@@ -26,7 +27,7 @@ class RunningVisit:
 
     def start(self) -> None:
         """Read the cart."""
-        level = "all" if self.operation.arguments["action"] == AUDIT else None
+        level = Level.ALL if self.operation.arguments["action"] == AUDIT else None
         fetch = self.client.requests.fetch(self.operation.arguments["name"], siblings=True, level=level)
         self.client.carry(fetch, self._think)
 

@@ -42,6 +42,7 @@ def test_every_kind_occurs_with_the_arguments_it_needs() -> None:
     about_many = (*INVALIDATORS, OperationKind.SCAN, OperationKind.CONFIGURE, OperationKind.SUBSCRIBE)
     assert {each.kind for each in operations} == set(OperationKind) - {
         OperationKind.RACE,
+        OperationKind.CART,
         OperationKind.BATCH,
         OperationKind.CALL,
         OperationKind.CONSENSUS,
