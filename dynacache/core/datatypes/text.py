@@ -49,7 +49,7 @@ def length_of(flags: int, payload: Payload) -> int:
 def cut(flags: int, payload: Payload, start: int | None, stop: int | None) -> bytes:
     """Return the payload of a Python slice of a value."""
     part = _sequence(flags, payload, "range")[start:stop]
-    return bytes(part) if flags & RAW else msgpack.packb(part)
+    return msgpack.packb(part) if isinstance(part, str) or not flags & RAW else bytes(part)
 
 
 def _kind(value: Payload | str) -> str:
