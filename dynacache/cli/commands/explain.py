@@ -3,6 +3,7 @@
 import attrs
 
 from dynacache.cli.command import Context, key_command
+from dynacache.cli.database_zero import with_database_zero_note
 from dynacache.cli.members import report_from_all
 from dynacache.cli.options import encode_key
 from dynacache.cli.output import Result, Table
@@ -38,13 +39,14 @@ def explain(context: Context, key: str) -> Result:
     title = f"{key}: partition {found.partition}, preference list {', '.join([*found.owners, *found.fallbacks])}"
     available = any(node in replies.reports for node in found.owners)
     full = Table(title, tuple(COLUMNS.values()), found.rows)
-    return Result(
+    result = Result(
         record,
         tables=(attrs.evolve(full, narrow=_narrow(full)),),
         notes=(*found.notes, found.verdict, found.miss_note),
         error="" if available else "no replica responded",
         exit_code=0 if available else UnavailableError.exit_code,
     )
+    return with_database_zero_note(context, result)
 
 
 def _narrow(table: Table) -> tuple[Table, ...]:

@@ -73,8 +73,11 @@ def explain_key(
             cells = _cells(report, names) if report else (errors.get(node, "no longer a member"), *"-----")
             holders = ", ".join(f"{hint['holder']} ({format_duration(hint['age_ms'])})" for hint in pending)
             rows.append((node, role, *cells, holders or "-"))
-    others = len(order) - len(rows)
+    unlisted = [node for node in order if node not in {row[0] for row in rows}]
+    silent = [node for node in unlisted if node in errors]
+    others = len(unlisted) - len(silent)
     notes = [f"{others} other node{'' if others == 1 else 's'} reported nothing"] if others else []
+    notes += [f"{', '.join(silent)} did not answer"] if silent else []
     notes += [
         f"{hint['holder']} holds a hint for {hint['target']}, {format_duration(hint['age_ms'])} old"
         f" ({'counted' if hint['counted'] else 'not counted'} towards the write quorum)"
@@ -88,7 +91,7 @@ def explain_key(
         rows=tuple(rows),
         hints=hints,
         last_miss=_last_miss(reports),
-        verdict=_verdict(owners, reports),
+        verdict=_verdict(owners, reports, names),
         unanswered=[node for node in owners if node not in reports],
         notes=notes,
     )
@@ -235,7 +238,12 @@ def _marker(cause: _Report) -> str:
     return f"the {cause['scope']} {cause['name'].decode(errors='backslashreplace')!r}"
 
 
-def _verdict(owners: list[str], reports: Mapping[str, _Report]) -> str:
+def _winner(siblings: list[_Report], names: Mapping[str, str]) -> str:
+    actor, _, n = siblings[0]["dot"].rpartition(":")  # a report lists the newest first
+    return f"the latest, {names[actor]}:{n}"
+
+
+def _verdict(owners: list[str], reports: Mapping[str, _Report], names: Mapping[str, str]) -> str:
     """Summarise what a read of these replicas would find."""
     copies = {node: reports[node].get("copy") or {} for node in owners if node in reports}
     records = {node: copy["record"] for node, copy in copies.items() if copy.get("record")}
@@ -244,7 +252,7 @@ def _verdict(owners: list[str], reports: Mapping[str, _Report]) -> str:
     incomplete = [
         node for node in owners if node in reports and (reports[node].get("warming") or reports[node].get("stale"))
     ]
-    doubts = ([f"{', '.join(away)} did not respond"] if away else []) + (
+    doubts = ([f"{', '.join(away)} did not answer"] if away else []) + (
         [f"{', '.join(incomplete)} incomplete"] if incomplete else []
     )
     tail = f" ({'; '.join(doubts)})" if doubts else ""
@@ -259,6 +267,8 @@ def _verdict(owners: list[str], reports: Mapping[str, _Report]) -> str:
             return f"now: {', '.join(found)} hold different versions; a read will merge and repair them{tail}"
         if len(found) < len(copies):
             return f"now: stored on {', '.join(found)} only; repair will copy it to the other replicas{tail}"
+        if siblings := _siblings(records[found[0]]):
+            return f"now: a conflict of {len(siblings)} siblings; a read returns {_winner(siblings, names)}{tail}"
         return f"now: stored, and identical on all replicas that responded{tail}"
     if any(record.get("tombstone_age_ms") is not None for record in records.values()):
         return f"now: deleted; the tombstone is on {', '.join(records)}{tail}"

@@ -133,7 +133,7 @@ def test_an_owner_that_is_silent_has_its_row(command, cores):
     cores.cluster.kill("n2")
     answer = command("explain key").result
     assert row(answer, "n2")[:3] == ("n2", "owner", "n2:1: connection refused")
-    assert "n2 did not respond" in answer.record["verdict"]
+    assert "n2 did not answer" in answer.record["verdict"]
     assert answer.exit_code == 0
 
 

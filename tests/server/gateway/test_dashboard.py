@@ -374,6 +374,8 @@ def test_charts_and_lookups_through_a_partition_its_healing_and_a_restart(page, 
     page.wait_for("#ring", "4/4")
     until(lambda: missing()[-1:] == [0], 60, "all nodes have a history", 0.5)
     earlier_bands = int(any(missing()))  # the nodes did not start at once
+    assert ask(n1.redis_port, "SET", "color", "red") == "+OK"
+    until(lambda: missing()[-3:] == [0] * 3, 60, "there is a past without a fault", 0.5)
     assert main(["demo", "partition", "n1,n2", "n3,n4"]) == 0
     page.wait_for("#members tr", "n3", "Down")
     page.wait_for("#members tr", "n4", "Down")
@@ -382,13 +384,32 @@ def test_charts_and_lookups_through_a_partition_its_healing_and_a_restart(page, 
         for field in fields:
             assert ask(node.redis_port, "HSET", "cart", field, "1") == ":1"
     until(lambda: missing()[-2:] == [2, 2], 60, "the other side is missing although it seems dead", 0.5)
-    page.wait_for("#throughput .legend", "Lacks a restarted or unreachable node")
+    page.wait_for("#throughput .legend", "lacks a restarted or unreachable node")
     last_line = "return [...document.querySelectorAll('#memory .line')].at(-1).getAttribute('class')"
     assert page.driver.execute_script(last_line) == "line partial"
     look_up(key, "#read")
     page.wait_for("#lookup-result .warning", "the owner n3 did not answer")
+    page.wait_for("#throughput .headline", "2 of 4 nodes")
+    for node, color in ((n1, "green"), (n3, "blue")):
+        assert ask(node.redis_port, "SET", "color", color) == "+OK"
+    look_up("color", "#read")
+    page.wait_for("#lookup-result", "green", "did not answer, so this value may be outdated")
+    page.driver.refresh()
+    page.wait_for("#memory .legend", "A node was away")
+    starts = "return [...document.querySelectorAll(arguments[0])].at(-1).getBBox().x"
+    assert page.driver.execute_script(starts, "#memory .line") < page.driver.execute_script(
+        starts, "#memory .plot .lacking"
+    )
 
     assert main(["demo", "heal"]) == 0
+
+    def has_answering_members_only():
+        snapshot = web("GET", "/api/v1/cluster").json
+        ready = {each["node"] for each in snapshot["members"] if each["ready"]}
+        assert not [each for each in snapshot["alerts"] if each["name"] == "NodeDown" and each["node"] in ready]
+        return len(ready) == 4
+
+    until(has_answering_members_only, 60, "all nodes answer", 0.1)
     page.wait_for("#ring", "4/4")
     until(lambda: len(page.texts("#memory .plot .lacking")) <= earlier_bands, 60, "the other side's history fills in")
     page.resize(360, 640)
@@ -401,12 +422,18 @@ def test_charts_and_lookups_through_a_partition_its_healing_and_a_restart(page, 
     assert re.fullmatch(r"(n\d(#\d)?:\d ?)+", page.texts("#lookup-result [data-label='Version vector']")[0])
     assert 0 < page.driver.execute_script("return document.querySelector('.verdict').getBoundingClientRect().top") < 640
 
+    def conflict_is_named():
+        look_up("color", "#explain")
+        return any("a conflict of 2 siblings; a read returns the latest" in each for each in page.texts(".verdict"))
+
+    until(conflict_is_named, 60, "the owners have both siblings", 0.5)
+
     assert main(["demo", "kill", "n3", "n4"]) == main(["demo", "start", "n3", "n4"]) == 0
     until(lambda: missing()[-1] == 0, 60, "the restarted nodes have a history", 0.5)
     earlier = list(dropwhile(lambda count: count == 0, reversed(missing())))
     assert 0 not in earlier[:-1], "the period of the partition lacks them too"
     page.driver.refresh()
-    page.wait_for("#memory .legend", "Lacks a restarted")
+    page.wait_for("#memory .legend", "lacks a restarted")
     assert all(page.texts(f"#memory .plot {part}") for part in (".lacking", ".partial", ".area"))
 
 
@@ -441,13 +468,36 @@ def test_the_lookup_shows_bytes_as_text_and_the_first_members(page, nodes):
 def test_a_miss_says_that_the_owners_are_unreachable(page, nodes):
     first, second = nodes.found(free_ports(2), "--http-port", "0", "--set", "cluster.replication_factor=1")
     with Client(f"{HOST}:{first.port}") as cache:
-        key = next(key for key in map(str, range(99)) if cache.owners(key)["owners"] == [second.report()["node"]])
+        name = second.report()["node"]
+        key = next(key for key in map(str, range(99)) if cache.owners(key)["owners"] == [name])
         cache.set(key, "stored")
     page.driver.get(Web.of(first).url)
     second.kill()
     page.wait_for("#members tr", "Down")
     page["#key"].send_keys(key)
     page["#read"].click()
-    page.wait_for("#lookup-result .warning", "owners are unreachable")
+    page.wait_for("#lookup-result .warning", f"the owner {name} did not answer")
     page["#explain"].click()
     page.wait_for("#lookup-result .verdict", "unknown, because the owners are unreachable")
+
+
+def test_refused_commands_and_a_colocated_database_are_shown(page, nodes, capsys):
+    (node,) = nodes.found(free_ports(1), "--http-port", "0", "--resp-port", "0")
+    server = ("--server", f"{HOST}:{node.port}")
+    assert main(["namespaces", "set", "0", "--colocated", *server]) == 0
+    assert main(["explain", "job", *server]) == 0
+    assert "its keys need --namespace 0" in capsys.readouterr().err
+    page.driver.get(Web.of(node).url)
+    page.wait_for("#ring", "1/1")
+    page["#key"].send_keys("job")
+    for button in ("#explain", "#read"):
+        page[button].click()
+        page.wait_for("#lookup-result", "its keys are in namespace 0", "partition" if button == "#explain" else "miss")
+    with Link(port_of(node)) as link:
+
+        def is_shown():
+            link.pipeline(["XADD stream * a 1", "SET a b EX 0"] * 10)
+            return page.texts("#health") == ["Most requests fail"]
+
+        until(is_shown, 60, "the errors are shown", 0.2)
+    page.wait_for("#alerts .warning", "errors_total")

@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from dynacache.common.namespaces.names import qualify
+from dynacache.common.namespaces.names import DEFAULT, ZERO, qualify
 from dynacache.core.observability.explanation import COLUMNS, explain_key
 from dynacache.core.security.rules import NO_KEYS, READ, Rule
 from dynacache.server.gateway.http.api.arguments import COMMON, KEY, read_arguments
@@ -14,6 +14,7 @@ from dynacache.server.gateway.http.messages import Request, Response, json_respo
 from dynacache.server.gateway.http.steps import Steps
 
 _FIELDS: Final = {"key": KEY, "namespace": COMMON["namespace"]}
+_WHERE_KEYS_ARE: Final = "This is the default namespace. Redis database 0 is colocated, so its keys are in namespace 0."
 
 
 def _explain(gateway: Gateway, request: Request) -> Steps[Response]:
@@ -27,6 +28,7 @@ async def _explained(gateway: Gateway, key: bytes, namespace: str) -> Response:
     placement = await gateway.client.namespace(namespace).owners(key)
     reports, errors = await ask_members(gateway, members, "explain", qualify(namespace, key))
     found = explain_key(placement, gateway.node.members.table, dict(sorted(reports.items())), errors)
+    is_elsewhere = namespace == DEFAULT and gateway.node.namespaces.database_zero == ZERO
     return json_response(
         {
             "key": key_to_json(key),
@@ -36,6 +38,7 @@ async def _explained(gateway: Gateway, key: bytes, namespace: str) -> Response:
             "verdict": found.verdict,
             "replicas": [dict(zip(COLUMNS, row, strict=True)) for row in found.rows],
             "notes": [*found.notes, found.miss_note],
+            "namespace_note": _WHERE_KEYS_ARE if is_elsewhere else None,
         }
     )
 
@@ -50,6 +53,7 @@ _SCHEMA: Final = object_schema(
         "verdict": _TEXT,
         "replicas": {"type": "array", "items": object_schema(dict.fromkeys(COLUMNS, _TEXT))},
         "notes": {"type": "array", "items": _TEXT},
+        "namespace_note": {"type": ["string", "null"], "description": "Where Redis's keys are, if not here."},
     }
 )
 _OPERATION: Final = {

@@ -34,10 +34,14 @@ function troubledWithoutAlert({ machine_alerts: alerts, members }) {
   return members.filter((member) => TROUBLE.includes(stateOf(member).tone) && !named.has(member.node));
 }
 
+/** No alert covers errors, because most are the caller's. But a cluster that fails most requests is of no use. */
+const failsMost = ({ totals }) => totals.errors_per_s >= 1 && 2 * totals.errors_per_s > totals.requests_per_s;
+
 export function healthOf(snapshot) {
   const { machine_alerts: alerts, members } = snapshot;
   const tones = [...alerts.map((alert) => alert.severity), ...members.map((member) => stateOf(member).tone)];
   const tone = TROUBLE.find((each) => tones.includes(each));
+  if (!tone && failsMost(snapshot)) return { tone: "warning", label: "Most requests fail" };
   if (!tone) return { tone: "good", label: "Healthy" };
   const isDegraded = troubledWithoutAlert(snapshot).length > 0;
   const parts = [isDegraded && "Degraded", alerts.length > 0 && plural(alerts.length, "alert")];
@@ -116,6 +120,11 @@ export function showAlerts(snapshot) {
   const notices = [...groups.values()].map((same) => alertNotice(same, timestamp));
   const troubled = troubledWithoutAlert(snapshot);
   if (troubled.length) notices.push(troubleNotice(troubled));
+  if (failsMost(snapshot)) {
+    notices.push(html("p", { class: "notice warning" },
+      html("strong", {}, "Most requests fail"),
+      sentenceOf("The clients' logs have the errors, and the metric `errors_total` has their kinds.")));
+  }
   notices.push(...limitNotices(limits));
   const unmeasured = members.filter(hasMetricsOff).length;
   if (unmeasured) {

@@ -18,6 +18,8 @@ export const binaryTicks = (highest) => ticks(highest, 2 ** Math.ceil(Math.log2(
 const ticks = (highest, step) =>
   Array.from({ length: Math.max(2, Math.ceil(highest / step)) + 1 }, (_, index) => index * step);
 
+const areNear = (one, other) => Math.abs(one.time - other.time) <= Math.max(one.gapMs, other.gapMs);
+
 /**
  * Split samples into unbroken runs. Two samples are joined if they are within the `gapMs` of either. Totals that lack
  * a node are not joined to complete ones, because the step between them never happened.
@@ -26,10 +28,22 @@ function runs(samples) {
   const found = [];
   for (const sample of samples) {
     const previous = found.at(-1)?.at(-1);
-    const isNear = previous && sample.time - previous.time <= Math.max(sample.gapMs, previous.gapMs);
-    if (!isNear || sample.isPartial !== previous.isPartial) found.push([]);
+    if (!previous || !areNear(previous, sample) || sample.isPartial !== previous.isPartial) found.push([]);
     found.at(-1).push(sample);
   }
+  return found;
+}
+
+/** The periods in which a node was away. Each reaches to the samples beside it, so that it leaves no hole. */
+function faults(samples) {
+  const found = [];
+  samples.forEach((sample, index) => {
+    if (!sample.isFault) return;
+    const [from, to] = [samples[index - 1], samples[index + 1]].map((other) =>
+      (other && areNear(other, sample) ? other : sample).time);
+    if (found.length && found.at(-1).to >= from) found.at(-1).to = to;
+    else found.push({ from, to });
+  });
   return found;
 }
 
@@ -108,8 +122,8 @@ export class Chart {
       const dot = selected != null && svg("circle", { cx: x(cursor.time), cy: y(selected), r: 3.5 });
       return svg("g", { class: color }, paths, dot);
     });
-    const bands = runs(samples).filter(([first]) => first.isPartial).map((run) => {
-      const [from, to] = [Number(x(run[0].time)), Number(x(run.at(-1).time))];
+    const bands = faults(samples).map((period) => {
+      const [from, to] = [Number(x(period.from)), Number(x(period.to))];
       return svg("path", { class: "lacking", d: `M${from - 1},${MARGIN.top}H${to + 1}V${bottom}H${from - 1}Z` });
     });
     render(this.plot, svg("svg", {},
@@ -128,6 +142,7 @@ export class Chart {
     const totals = (cursor ?? samples.at(-1))?.totals;
     render(this.legend, series.map(({ name, color, value }) =>
       html("li", {}, html("i", { class: `swatch ${color}` }), name, html("b", {}, format(totals && value(totals))))),
-    bands.length > 0 && html("li", {}, html("i", { class: "swatch lacking" }), "Lacks a restarted or unreachable node"));
+    bands.length > 0 && html("li", {}, html("i", { class: "swatch lacking" }), "A node was away"),
+    samples.some((sample) => sample.isPartial) && html("li", {}, "Dashed: lacks a restarted or unreachable node"));
   }
 }

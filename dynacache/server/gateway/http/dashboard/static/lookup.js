@@ -42,12 +42,22 @@ const heading = (key, note) =>
 const exactNumbers = (name, value, context) =>
   typeof value === "number" && context && String(value) !== context.source ? JSON.rawJSON(context.source) : value;
 
+const namespaceNote = ({ namespace_note: note }) => note && html("p", { class: "notice info" }, note);
+
+/** The owners that did not answer may have a later value, as behind a network partition. */
+function silence({ unanswered }, before, after) {
+  const owners = unanswered.map((node, index) => [index > 0 && ", ", html("bdi", {}, node)]);
+  return html("p", { class: "notice warning" },
+    html("span", {}, `${before} owner${unanswered.length > 1 ? "s" : ""} `, owners, ` did not answer, so ${after}.`));
+}
+
 async function explanation(key, query) {
   const answer = await get(`explain?${query}`);
   const cells = (replica) => Object.keys(COLUMNS).map((name) => (replica[name] === "-" ? MISSING : replica[name]));
   return [
     heading(key, `partition ${answer.partition}`),
     html("p", { class: "verdict" }, sentence(answer.verdict)),
+    namespaceNote(answer),
     html("div", { class: "scroll" }, table(Object.values(COLUMNS), answer.replicas.map(cells))),
     answer.notes.map((note) => html("p", { class: "muted" }, note)),
   ];
@@ -78,15 +88,13 @@ async function collection(type, query) {
   ];
 }
 
-/** A reason is only what the owners that answered know. Another may have a value, as behind a partition. */
+/** A reason is only what the owners that answered know. */
 async function miss(reason, query) {
-  if (DOUBTS[reason]) return html("p", { class: "notice warning" }, DOUBTS[reason]);
-  const { unanswered } = await get(`explain?${query}`);
-  if (!unanswered.length) return html("p", { class: "verdict" }, `No value: ${reason.replaceAll("_", " ")}`);
-  const owners = unanswered.map((node, index) => [index > 0 && ", ", html("bdi", {}, node)]);
-  return html("p", { class: "notice warning" },
-    html("span", {}, `No value was found, but the owner${unanswered.length > 1 ? "s" : ""} `, owners,
-      " did not answer, so the key may have one."));
+  const answer = await get(`explain?${query}`);
+  let verdict = html("p", { class: "verdict" }, `No value: ${reason.replaceAll("_", " ")}`);
+  if (answer.unanswered.length) verdict = silence(answer, "No value was found, but the", "the key may have one");
+  else if (DOUBTS[reason]) verdict = html("p", { class: "notice warning" }, DOUBTS[reason]);
+  return [verdict, namespaceNote(answer)];
 }
 
 async function value(key, query) {
@@ -97,8 +105,10 @@ async function value(key, query) {
     if (!error.problem?.reason) throw error;
     return [heading(key, "miss"), await miss(error.problem.reason, query)];
   }
+  const answer = await get(`explain?${query}`);
   return [
     heading(key, "hit"),
+    answer.unanswered.length > 0 && silence(answer, "The", "this value may be outdated"),
     entry.type ? await collection(entry.type, query) : plainValue(entry),
     html("dl", { class: "facts" }, facts({
       TTL: entry.ttl === null ? "none" : duration(entry.ttl),

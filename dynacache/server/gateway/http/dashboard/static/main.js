@@ -36,7 +36,8 @@ function showCluster(snapshot) {
   showHealth(healthOf(snapshot));
   showAlerts(snapshot);
   const totals = snapshot.members.some((member) => member.metrics) ? snapshot.totals : NO_TOTALS;
-  showTotals(totals, snapshot.members.some(isUncounted));
+  const running = snapshot.members.filter((member) => member.state !== "left");
+  showTotals(totals, running.length - running.filter(isUncounted).length, running.length);
   showNodes(snapshot);
   showHotKeys(snapshot.hot_keys);
 }

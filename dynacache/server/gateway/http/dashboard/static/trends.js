@@ -91,10 +91,12 @@ export function mergeHistory(past) {
   const aheadMs = Date.now() - Date.parse(past.timestamp);
   const intervalMs = 1000 * past.interval_s;
   const gapMs = GAP_MS + intervalMs;
-  for (const { timestamp, totals, missing_nodes: missing } of past.samples) {
-    const sample = { time: Date.parse(timestamp) + aheadMs, totals, gapMs, isPartial: missing > 0 };
-    if (!sample.isPartial) history = history.filter((each) => !each.isPartial || !isWithin(each, sample, intervalMs));
-    if (!history.some((each) => isWithin(each, sample, intervalMs / 2))) history.push(sample);
+  for (const { timestamp, totals, missing_nodes: missing, absent_nodes: absent } of past.samples) {
+    const isPartial = missing > 0;
+    const sample = { time: Date.parse(timestamp) + aheadMs, totals, gapMs, isPartial, isFault: isPartial && absent > 0 };
+    const isCovered = (each) => isWithin(each, sample, intervalMs / 2);
+    if (!isPartial) history = history.filter((each) => !(each.isPartial && isCovered(each)));
+    if (!history.some(isCovered)) history.push(sample);
   }
   history.sort((one, other) => one.time - other.time);
   isHistoryDue = false;
@@ -102,17 +104,18 @@ export function mergeHistory(past) {
 
 const isWithin = (one, other, ms) => Math.abs(one.time - other.time) <= ms;
 
-/** `isPartial`: the totals lack a node that may be running. */
-export function showTotals(totals, isPartial) {
+/** The totals are those of `counted` nodes, and `running` nodes may be serving. */
+export function showTotals(totals, counted, running) {
+  const isPartial = counted < running;
   const time = Date.now();
   if (!history.length || time - history.at(-1).time > GAP_MS) isHistoryDue = true;
   if (isPartial) completeAt = time + RECORDED_MS;
   if (time >= completeAt) [isHistoryDue, completeAt] = [true, Infinity];
-  history.push({ time, totals, gapMs: GAP_MS, isPartial });
+  history.push({ time, totals, gapMs: GAP_MS, isPartial, isFault: isPartial });
   while (history[0].time < Date.now() - HISTORY_MS) history.shift();
   for (const { card, headline, details } of cards) {
     const [figure, caption] = card.headline(totals);
-    render(headline, html("b", {}, figure), caption);
+    render(headline, html("b", {}, figure), caption, isPartial && html("small", {}, ` · ${counted} of ${running} nodes`));
     if (details) render(details, facts(card.details(totals)));
   }
   render(byId("traffic"), facts({
