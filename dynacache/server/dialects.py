@@ -27,6 +27,9 @@ class Dialect(Protocol):
     def refusal(self, error: DynacacheError) -> bytes:
         """Return the bytes that explain why the connection is being closed."""
 
+    def command_name(self, rid: int) -> bytes | None:
+        """Return how the slow log names a request that has just arrived, or None for the name of its operation."""
+
     def slow_sender(self, native: Sender, rid: int) -> Sender | None:
         """Return how the slow log names the client of a request, or None if the dialect has timed that itself."""
 

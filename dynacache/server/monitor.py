@@ -27,7 +27,7 @@ from dynacache.core.observability.activity import OTHER_LABEL, Activity
 from dynacache.core.observability.alerts import Alerts
 from dynacache.core.observability.latency import merged
 from dynacache.core.observability.readings import History, Reading, Scrape
-from dynacache.core.observability.requests import KEY_OPERATIONS, READ_OPERATIONS, RequestMeter, Sample
+from dynacache.core.observability.requests import KEY_OPERATIONS, READ_OPERATIONS, REFUSED, RequestMeter, Sample
 from dynacache.core.observability.saturation import SATURATED, is_saturated
 from dynacache.core.observability.slow_log import Sender, SlowLog
 from dynacache.core.observability.summary import HISTORY_S, HOT_KEYS_SHOWN, RECENT_S, summarize
@@ -70,7 +70,8 @@ class Monitor:
         settings = self.config.observability
         self.slow_log = SlowLog(settings.slow_request_ms / 1000, wall_ms_now)
         activity = Activity(settings.namespace_labels)
-        self.meter = RequestMeter(activity, self.slow_log.threshold_s, self._log_slow, self._is_translated)
+        slow_s = self.slow_log.threshold_s
+        self.meter = RequestMeter(activity, slow_s, self._log_slow, self._is_translated, self._command_name)
         self.alerts = Alerts(self.node_id, self.config.alerts)
         self._history = History(max(self.config.alerts.window_s, RECENT_S))
 
@@ -86,6 +87,10 @@ class Monitor:
         connection = self.loop.transport.by_number.get(number)
         return connection is not None and connection.dialect is not None
 
+    def _command_name(self, number: ConnectionId, rid: int) -> bytes | None:
+        connection = self.loop.transport.by_number.get(number)
+        return None if connection is None or connection.dialect is None else connection.dialect.command_name(rid)
+
     def _log_slow(self, sample: Sample, latency_s: float) -> None:
         connection = self.loop.transport.by_number.get(sample.connection)
         if connection is None or sample.message is None:
@@ -96,7 +101,7 @@ class Monitor:
         dialect = connection.dialect
         sender = native if dialect is None else dialect.slow_sender(native, sample.message[RID_AT])
         if sender is not None:
-            self.slow_log.add(latency_s, sender, *sample.describe())
+            self.slow_log.add(sample.arrived_s, sample.arrived_s + latency_s, sender, *sample.describe())
 
     def report_topics(self) -> dict[str, Callable[[], dict[str, Any]]]:
         """Return the reports that come from these measurements."""
@@ -143,7 +148,7 @@ class Monitor:
             "requests": sum(requests.values()),
             "errors": self.meter.errors.total(),
             "read_requests": reads,
-            "write_requests": sum(requests.values()) - reads,
+            "write_requests": sum(requests.values()) - reads - requests[REFUSED],
             "waited_requests": pacing.waited_writes,
             "waited_s": pacing.waited_s,
             "busy_refusals": pacing.busy_refusals,

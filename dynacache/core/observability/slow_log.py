@@ -37,6 +37,15 @@ class SlowRequest(NamedTuple):
     """The command and its arguments, shortened."""
     keys: tuple[bytes, ...]
     """Qualified."""
+    ended_s: float
+    """When the first request of this entry ended, on the monotonic clock."""
+    others: int = 0
+    """The slow requests of the same client that began before then. The entry describes the slowest of them all."""
+
+    @property
+    def shown_words(self) -> tuple[bytes, ...]:
+        """Its words, and the number of the others."""
+        return (*self.words, b"... (and %d more in its pipeline)" % self.others) if self.others else self.words
 
 
 @attrs.define(eq=False)
@@ -48,13 +57,23 @@ class SlowLog:
     _entries: deque[SlowRequest] = attrs.field(factory=lambda: deque(maxlen=ENTRIES_LIMIT), init=False)
     _next_id: int = attrs.field(default=0, init=False)
 
-    def add(self, duration_s: float, sender: Sender, words: Sequence[bytes], keys: Sequence[bytes]) -> None:
-        """Record a request, and forget the oldest if the log is full."""
+    def add(
+        self, began_s: float, ended_s: float, sender: Sender, words: Sequence[bytes], keys: Sequence[bytes]
+    ) -> None:
+        """Record a request, and forget the oldest if the log is full. Those of one pipeline share an entry."""
         shown = [_shortened(word) for word in words[:WORDS_LIMIT]]
         if len(words) > WORDS_LIMIT:
             shown[-1] = b"... (%d more arguments)" % (len(words) - WORDS_LIMIT + 1)
-        duration_us = round(duration_s * 1e6)
-        entry = SlowRequest(self._next_id, self.wall_ms(), duration_us, sender, tuple(shown), tuple(keys[:WORDS_LIMIT]))
+        duration_us = round((ended_s - began_s) * 1e6)
+        kept_keys = tuple(keys[:WORDS_LIMIT])
+        entry = SlowRequest(self._next_id, self.wall_ms(), duration_us, sender, tuple(shown), kept_keys, ended_s)
+        for at, earlier in enumerate(self._entries):
+            if earlier.ended_s <= began_s:
+                break
+            if earlier.sender == sender:
+                slowest = max(earlier, entry, key=lambda each: each.duration_us)
+                self._entries[at] = slowest._replace(id=earlier.id, ended_s=earlier.ended_s, others=earlier.others + 1)
+                return
         self._entries.appendleft(entry)
         self._next_id += 1
 
@@ -76,7 +95,8 @@ class SlowLog:
     def report(self) -> dict[str, Any]:
         """Return the report ``slowlog``."""
         rows = [
-            {"time_ms": each.time_ms, "duration_us": each.duration_us, "command": each.words, **each.sender._asdict()}
+            {"time_ms": each.time_ms, "duration_us": each.duration_us, "command": each.shown_words}
+            | each.sender._asdict()
             for each in self._entries
         ]
         return {"threshold_ms": self.threshold_s * 1000, "entries": rows}

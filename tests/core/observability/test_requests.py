@@ -26,7 +26,6 @@ from dynacache.common.wire.messages import (
 from dynacache.core.observability.activity import ERRORS, REQUESTS, Activity
 from dynacache.core.observability.latency import BOUNDS_S, bucket_of, merged, quantile_s
 from dynacache.core.observability.requests import FOLLOWED_LIMIT, SAMPLES_PER_TICK, RequestMeter
-from dynacache.errors import WrongType
 
 NUMBERS = {operation.name: number for number, operation in OPERATIONS.items()}
 
@@ -92,7 +91,7 @@ def test_outcomes_are_counted_by_namespace_with_a_bounded_number_of_labels():
 def test_another_protocol_counts_its_own_errors():
     meter = RequestMeter(Activity(2), is_translated=lambda connection: True)
     serve(meter, [[GET, 1, b"k"], [GET, 2, b"k"]], ERROR)
-    meter.count_failure("", (ERROR, 2, WrongType.code, "text"))
+    meter.count_failure("", "WrongType")
     assert (meter.activity.recent.rows(9)[""], meter.errors) == ({REQUESTS: 2, ERRORS: 1}, {"WrongType": 1})
 
 

@@ -127,7 +127,18 @@ class Caller:
         assert error_of(self.link("INCR hash:0")).startswith("WRONGTYPE")
         body = {"key": "hash:0", "namespace": self.name}
         assert self.web("POST", "/api/v1/cache/increment", body).status == 409
-        return 5
+        *_, inside = self.link.pipeline(["MULTI", "INCR hash:0", "LLEN hash:0", "LLEN hash:1", "EXEC"])
+        *_, (joined, _) = self.link.pipeline(["MULTI", "INCR hash:0", "EXPIRE hash:0 900", "EXEC"])
+        assert all(error_of(reply).startswith("WRONGTYPE") for reply in (*inside, joined))
+        assert error_of(self.link("EVAL", "return redis.error_reply('no')", 1, "k"))
+        return 10
+
+    def refusals(self):
+        """Make calls that are refused before they reach a key, and return how many."""
+        commands = ["XADD stream * a 1", "HEXPIRE hash:0 9 FIELDS 1 field", "SET a b EX 0", "GET", "LMOVE a b UP UP"]
+        assert all(error_of(self.link(command)).startswith("ERR") for command in commands)
+        assert self.web("POST", "/api/v1/cache", {"value": "without a key"}).status == 400
+        return len(commands) + 1
 
 
 OF_STRINGS = ("get", "fetch", "exists", "get_many", "model", "fetched_model", "models", "http", "redis_pipeline")
@@ -197,6 +208,10 @@ def test_a_mix_of_reads(nodes, capsys, count):
         errors = total("errors_total")  # a strong namespace refuses its first writes until it has formed
         errors += sum(caller.failures() for caller in callers if caller.name != STRONG)
         requests = total("requests_total")
+        refusals = sum(caller.refusals() for caller in callers)
+        errors += refusals
+        requests += refusals
+        assert total("requests_total") == requests
         got = Counter({("", *callers[0].bit_of_string(0)): 1})
         assert total("requests_total") == requests + 1, "it has taken two steps"
         got += read_at_random(callers, Random(count))  # no scrape may see a hit before its correction

@@ -207,10 +207,12 @@ def _client_id(client: Client) -> int:
 
 def _describe(client: Client) -> str:
     """Return a connection's line in ``CLIENT LIST``."""
+    idle_s, command_count = client.shared.usage(client)
     fields = {
         "id": client.id,
         "addr": client.address,
         "name": "",
+        "idle": idle_s,
         "db": client.namespace if client.namespace.isdigit() else 0,
         "namespace": client.namespace,
         "sub": len(client.channels) - client.shard_count,
@@ -220,6 +222,7 @@ def _describe(client: Client) -> str:
         "user": client.user,
         "resp": client.protocol,
         **client.labels,
+        "tot-cmds": command_count,
     }
     return " ".join(f"{name}={value}" for name, value in fields.items()) + "\n"
 

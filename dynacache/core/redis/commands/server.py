@@ -129,7 +129,8 @@ def _slowlog_get(client: Client, count: bytes = b"10", *extra: bytes) -> list[Re
 def _slowlog_row(entry: SlowRequest) -> list[Reply]:
     sender = entry.sender
     time_s = entry.time_ms // 1000
-    return [entry.id, time_s, entry.duration_us, list(entry.words), sender.address.encode(), sender.name.encode()]
+    words = list(entry.shown_words)
+    return [entry.id, time_s, entry.duration_us, words, sender.address.encode(), sender.name.encode()]
 
 
 @command("SLOWLOG|LEN", 2)

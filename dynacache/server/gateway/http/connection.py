@@ -155,6 +155,9 @@ class HttpConnection:
     def delayed(self, requests: list[Message], now_s: float) -> None:
         """Do nothing, because no state of this connection expires while its requests wait."""
 
+    def command_name(self, rid: int) -> None:
+        """Leave it to the operation."""
+
     def slow_sender(self, native: Sender, rid: int) -> Sender | None:
         """Return how the slow log names this client."""
         return native._replace(protocol="http")

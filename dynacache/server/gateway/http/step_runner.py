@@ -11,6 +11,7 @@ import trio
 
 from dynacache.client.calls import Call
 from dynacache.common.entropy import monotonic_now
+from dynacache.common.namespaces.names import DEFAULT
 from dynacache.common.wire.requests import only_reads
 from dynacache.core.admission.core import SMALL_BYTES
 from dynacache.core.coordinator.request.key_order import size_of
@@ -30,6 +31,8 @@ from dynacache.server.gateway.http.steps import Room, Skim, Steps
 
 _TURN_BYTES: Final = 64 * 1024
 """The most that a connection parses or renders in one turn."""
+_REFUSALS: Final = (400, 403, 408, 413, 415)
+"""The statuses that count as errors without any call. A browser gets 401 and 404 in ordinary use."""
 
 
 class StepRunner:
@@ -58,6 +61,8 @@ class StepRunner:
         self._admission = server.loop.admission
 
         self._steps: Steps[Response] | None = None
+        self._has_called = False
+        """The current request has made a call, whose outcome is counted with it."""
         self._body_limit_bytes = 0
         self._skim: Skim | None = None
         self._calls: dict[int, Call[Any]] = {}
@@ -81,6 +86,7 @@ class StepRunner:
         self._conversation.request = request
         self._conversation.progress += 1
         request.read_head()
+        self._has_called = False
         self._steps = respond(self._gateway, request, self._connection, take_slot)
         self._step()
 
@@ -94,6 +100,7 @@ class StepRunner:
         sent_s = self._conversation.started_s
         if only_reads(message):
             sent_s += self._queued_s()
+        self._has_called = True
         self._steps = shortcut.fall_back(request, key, message, reply, sent_s)
         self._step()
 
@@ -224,6 +231,10 @@ class StepRunner:
             self._log(error)
             problem = _internal_error(is_write=request.is_write)
         drop_frames(error)
+        meter = self._loop.meter
+        if meter is not None and problem.status in _REFUSALS and not self._has_called:
+            meter.count_refused(DEFAULT)
+            meter.count_failure(DEFAULT, str(problem.document["error"]))
         return problem
 
     def _log(self, error: Exception) -> None:
@@ -233,6 +244,7 @@ class StepRunner:
 
     def _submit(self, calls: list[Call[Any]]) -> None:
         conversation = self._conversation
+        self._has_called = True
         conversation.state = State.REPLIES
         conversation.started_s = monotonic_now()
         for call in calls:
@@ -267,6 +279,7 @@ class StepRunner:
             self._step()
 
     def _spawn(self, work: Coroutine[Any, Any, Any]) -> None:
+        self._has_called = True
         self._scope = scope = trio.CancelScope()
         self._start_task(self._run_task(work, scope))
 

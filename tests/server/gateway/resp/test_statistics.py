@@ -69,6 +69,36 @@ def test_the_slow_log_names_the_clients_of_all_protocols(ports, capsys, monkeypa
     assert "HASH.SET" in capsys.readouterr().out
 
 
+def test_the_slow_log_has_what_a_client_has_sent_but_no_arguments_of_a_refused_command(ports):
+    sent = ["INCR a", "DECRBY a 2", "HSET b f 1", "LPUSH c 1", "ZADD e 1 m", "SETNX f 1", "DEL f"]
+    with redis.Redis(HOST, ports[1], password=SECRET) as client:
+        client.delete("a", "b")
+        client.slowlog_reset()
+        for command in sent:
+            client.execute_command(*command.split())
+        client.pipeline().set("first", "private").incr("second").execute()
+        with pytest.raises(redis.ResponseError):
+            client.config_set("requirepass", "private")
+        logged = [entry["command"].decode() for entry in reversed(client.slowlog_get(-1))]
+        client.delete("a", "b")
+    assert logged[1:-3] == [" ".join(command.split()[:2]) for command in sent]
+    assert logged[-2:] == ["EXEC first (2 commands)", "CONFIG SET"]
+
+
+def test_the_list_of_clients_shows_a_busy_one(ports):
+    with redis.Redis(HOST, ports[1], password=SECRET) as operator, redis.Redis(HOST, ports[1], password=SECRET) as busy:
+        before = int(busy.client_info()["tot-cmds"])
+        busy.client_setname("busy")
+        for _ in range(300):
+            busy.get("a")
+
+        def row():
+            return next(each for each in operator.client_list() if each["name"] == "busy")
+
+        assert int(row()["tot-cmds"]) == before + 301
+        until(lambda: int(row()["idle"]) >= 1, 60, "it is idle")
+
+
 def test_commands_are_counted_on_every_path(ports):
     with redis.Redis(HOST, ports[1], password=SECRET) as client:
 

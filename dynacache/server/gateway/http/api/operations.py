@@ -19,9 +19,10 @@ from dynacache.common.wire.busy import is_busy, is_removal
 from dynacache.common.wire.deadlines import without_margin_ms
 from dynacache.common.wire.limits import Limit, is_size_refusal, key_too_long, value_remedy
 from dynacache.common.wire.messages import ERROR, RESULT, USER_KEY_LIMIT_BYTES, VALUE_LIMIT_BYTES
+from dynacache.common.wire.positions import ERROR_CODE_AT
 from dynacache.common.wire.requests import RESULT_AT
 from dynacache.core.security.rules import NO_KEYS, READ, Rule
-from dynacache.errors import DynacacheError, InvalidRequest
+from dynacache.errors import DynacacheError, InvalidRequest, error_from_code
 from dynacache.server.gateway.http.api.arguments import COMMON, ENCODING, Field, key_in_url, read_arguments
 from dynacache.server.gateway.http.api.conditions import CONDITIONS, check_conditions
 from dynacache.server.gateway.http.api.rendering import InParts, with_value
@@ -83,7 +84,8 @@ class Invocation:
                 repeated = set(again)
                 for call in calls:
                     if call.reply is not None and call.failed and call not in repeated:
-                        meter.count_failure(self.requests.namespace, call.reply)
+                        error = error_from_code(call.reply[ERROR_CODE_AT], "")
+                        meter.count_failure(self.requests.namespace, type(error).__name__)
             if again:
                 yield self._run_elsewhere(again, delay_s)
 
