@@ -37,6 +37,8 @@ class Orphans:
     patience_s: float
     awaited: Callable[[], Iterable[RequestId]]
     """The requests for which a connection waits or holds buffer memory."""
+    hand_over_first_writes: Callable[[], None] = attrs.field(init=False)
+    """Turns claims into ballots (``direct.first_writes``). ``Node`` sets it."""
     _suspects: set[RequestId | Ballot] = attrs.field(factory=set, init=False)
     _has_new_bug: bool = attrs.field(default=False, init=False)
 
@@ -47,6 +49,7 @@ class Orphans:
             self.turn.call_at(self.turn.now_s + _DELAY_S, self._check)
 
     def _check(self) -> None:
+        self.turn.attempt(self.hand_over_first_writes)
         own = [(ITSELF, number) for number in self.acknowledgements.awaited]
         waiting = dict.fromkeys([*own, *self.key_order.waiting(), *self.awaited()])
         overdue = [request for request in waiting if request in self._suspects]
