@@ -22,7 +22,7 @@ from .scenario import Event, Scenario
 _PERIODS_LIMIT: Final = 60
 _FAULT: Final = "#e0a84c"
 _COLORS: Final = ("#0072b2", "#56b4e9", "#777777", "#009e73", "#d55e00", "#cc79a7", "#332288", "#999933")
-_KIND_COLORS: Final = dict(zip(Kind, (*_COLORS, "#44aa99", "#661100", "#ddcc77", "#aa4499"), strict=True))
+_KIND_COLORS: Final = dict(zip(Kind, (*_COLORS, "#44aa99", "#661100", "#ddcc77", "#aa4499", "#117733"), strict=True))
 _LINE_COLORS: Final = ("#b2182b", "#542788", "#d55e00", "#009e73", "#0072b2")
 _DASHES: Final = ("-", "--", ":", "-.")
 _ROWS: Final = ("Failed calls / s", "Wrong reads / s", "Slowest call", "Writes, cumulative")

@@ -68,7 +68,8 @@ def run(line):
     codes = []
     shown = in_terminal(lambda: codes.append(main(shlex.split(line))))
     assert codes == [0], (line, shown)
-    assert [each for each in shown.splitlines() if len(each) > 80 and " " in each and "export" not in each] == []
+    prose = [each for each in shown.splitlines() if not each.startswith(("  export ", "  dynacache.Client("))]
+    assert [each for each in prose if len(each) > 80 and " " in each] == []
     return shown
 
 

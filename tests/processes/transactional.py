@@ -40,8 +40,8 @@ class Application:
 
     def define(self, cache, balance, offer):
         self.cache = cache
-        self.balance = cache.cached(ttl="1h", ignore="db", tags=["account:{number}"], **PATIENT)(balance)
-        self.offer = cache.cached(ttl=0.001, stale_if_error="1h", ignore="db", **PATIENT)(offer)
+        self.balance = cache.cached(ttl="1h", ignore=["db", "self"], tags=["account:{number}"], **PATIENT)(balance)
+        self.offer = cache.cached(ttl=0.001, stale_if_error="1h", ignore=["db", "self"], **PATIENT)(offer)
 
     def wait(self, result):
         return result

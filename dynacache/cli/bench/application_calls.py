@@ -74,7 +74,7 @@ def our_calls(cache: Client, data: Data) -> CallsByName:
         cache.set_many(data.entries(data.next_hundred()), ttl=TTL_S)
     scores = cache.sorted_set(f"{PREFIX}scores")
 
-    @cache.cached(ttl=TTL_S)
+    @cache.cached(ttl=TTL_S, ignore="data")
     def page(key: str) -> dict[str, object]:
         return data.load(key)
 

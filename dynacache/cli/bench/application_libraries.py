@@ -32,7 +32,7 @@ class Library(NamedTuple):
 
 def _our_cached(arguments: Mapping[str, Any], data: Data, stack: contextlib.ExitStack) -> CallsByName:
     cache = stack.enter_context(Client(**arguments))
-    return _cached_calls(cache.cached(ttl=TTL_S), data)
+    return _cached_calls(cache.cached(ttl=TTL_S, ignore="data"), data)
 
 
 def _dogpile_cached(arguments: Mapping[str, Any], data: Data, stack: contextlib.ExitStack) -> CallsByName:
