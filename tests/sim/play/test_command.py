@@ -269,3 +269,13 @@ def test_every_example_plays_from_an_installed_wheel(installed, tmp_path, name):
     (run,) = json.loads(ran.stdout)["runs"]
     assert {kind for kind, seen in run["kinds"].items() if seen["calls"]} == set(command.load(name).load.mix)
     assert run["agreed_after_s"] is not None
+
+
+@pytest.mark.slow
+def test_the_shopping_cart_explains_a_conflict_and_then_its_merge(play, capsys):
+    command.example("shopping-cart")
+    code, text, _ = play(capsys.readouterr().out, "--timeline", "cart1")
+    conflict, *_, merge = re.findall(r"WHY +(.*)", text)
+    assert re.match(r"n\d coordinated v\d+ .* without having v\d+", conflict)
+    assert re.match(r"\w+ read the siblings v\d+ and v\d+", merge)
+    assert code == 0
