@@ -152,18 +152,20 @@ def write_cases(cluster, cache, http, redis):
         pipeline(cluster, redis, [(b"SET", key, VALUE) for key in keys], b"+OK")()
 
     set_many()
+    large_hash = cache.hash("large hash")
+    large_hash.set_many({f"field{number}": VALUE[:40] for number in range(400)})
     return {
         "direct write": (partial(cache.set, "text", VALUE), no_direct_write),
         "plain set": (partial(set_many, level="one"), [(FastPath, "set", lambda *_: False)]),
         "overwrites": (set_many, [(server.node.engine, "overwrites", GeneralMerges()) for server in servers]),
         "dominance": (first_overwrites, [(packed, "dominating", lambda *_: None)]),
-        "successors": (increment, [(overwrites, "successor", lambda *_: None)]),
+        "successors": (partial(large_hash.set, "field0", VALUE[:40]), [(overwrites, "successor", lambda *_: None)]),
         "first cell": (lambda: cache.increment(next(new_keys), ttl=60), no_first_cell),
         "first writes": (lambda: cache.add(next(new_keys), VALUE), no_updates + only_in_turns),
         "sealed records": (redis_fields, [(features, "SEALED_RECORDS", frozenset())]),
         "direct additions": (redis_increments, no_updates + only_in_turns),
         "addition between turns": (increment, only_in_turns),
-        "inside functions": (partial(cache.hash("hash").set, "field", VALUE), [(fast_paths, "enabled", False)]),
+        "all, by the switch": (partial(cache.hash("hash").set, "field", VALUE), [(fast_paths, "enabled", False)]),
         "inline Redis commands": (redis_increments, [(InlineCommands, "start", lambda *_: 0)]),
     }
 
