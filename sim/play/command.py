@@ -99,7 +99,7 @@ def play(
             document["timeline"] = [entry._asdict() for entry in timeline_of(runs[own], timeline)]
         sys.stdout.write(f"{json.dumps(document)}\n")
     else:
-        sections = sections_of(columns, columns[own])
+        sections = sections_of(columns, columns[own], has_details=needs_recording)
         if timeline is not None:
             sections.append(timeline_table(runs[own], timeline))
         sections += [[f"WARNING: {warning}"] for warning in columns[own].warnings]
@@ -108,6 +108,7 @@ def play(
         _save_plot(runs, plot)
     if report is not None:
         _save_report(html_of(page_of(runs[own], columns[own], timeline)), report)
+        sys.stderr.write(f"The report is in {report}. Open it in a browser.\n")
     return 0 if has_passed else 1
 
 

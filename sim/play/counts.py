@@ -12,6 +12,7 @@ from dynacache.core.storage.changes import Repair
 
 from ..report.replicas import is_visible
 from . import updates
+from .agreement import Agreement
 from .history import History
 from .jobs import Jobs
 from .load import KEYS_AT_REST, QUEUEING, Call, Kind, Load
@@ -85,6 +86,8 @@ class Totals(NamedTuple):
     concurrent_versions: int = 0
     resolved_conflicts: int = 0
     hints: int = 0
+    hints_delivered: int = 0
+    hints_dropped: int = 0
     hint_repairs: int = 0
     read_repairs: int = 0
     anti_entropy_repairs: int = 0
@@ -121,6 +124,7 @@ class Run:
     scenario: Scenario
     seed: int
     history: History
+    agreement: Agreement
     versions: Versions
     reads: Reads
     lost: set[Call]
@@ -137,7 +141,8 @@ class Run:
     def of(cls, scenario: Scenario, seed: int, history: History) -> "Run":
         """Examine a history."""
         calls = history.calls
-        versions = Versions(history)
+        agreement = Agreement(history)
+        versions = Versions(history, agreement)
         writes = {Value(call.key, call.value): call for call in calls if call.stores_value and call.is_acknowledged}
         unread = {Value(key, 0) for key in KEYS_AT_REST if key not in history.remains.at_rest}
         lost = {writes[value] for value in versions.lost(set(writes)) | unread}
@@ -147,6 +152,7 @@ class Run:
             scenario,
             seed,
             history,
+            agreement,
             versions,
             reads=judged(calls, scenario.load, clock_error_s),
             lost=lost,
@@ -190,7 +196,9 @@ class Run:
             lost_to_concurrent=len(self.hidden),
             concurrent_versions=len(self.versions.concurrent),
             resolved_conflicts=sum(call.resolves_conflict for call in self.calls),
-            hints=self.history.hints,
+            hints=self.history.hints.stored,
+            hints_delivered=self.history.hints.delivered,
+            hints_dropped=self.history.hints.dropped,
             hint_repairs=repairs[Repair.HINT],
             read_repairs=repairs[Repair.READ],
             anti_entropy_repairs=repairs[Repair.ANTI_ENTROPY],
@@ -200,7 +208,7 @@ class Run:
     def agreed_after_s(self) -> float | None:
         """Return how long the replicas took to agree after the last fault, or without faults after the load."""
         end_s = max((event.end_s for event in self.scenario.events), default=self.scenario.duration_s)
-        agreed_s = self.versions.agreed_s(end_s)
+        agreed_s = self.agreement.agreed_s(end_s)
         return None if agreed_s is None else agreed_s - end_s
 
     def figures(self, calls: Sequence[Call]) -> Figures:

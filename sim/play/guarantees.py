@@ -10,6 +10,9 @@
   the first guarantee covers the scenario.
 - *The replicas agree in the end* covers every scenario without eviction.
 
+A guarantee has *held* only for keys that the load has used. The other keys can only violate it.
+A cached call is a read, which its TTL or an invalidation can make stale.
+
 The checks of reads leave out what a write with an unknown outcome explains, because it may take effect later.
 """
 
@@ -81,7 +84,9 @@ def checks(run: Run) -> list[Check]:
 def _durability(run: Run) -> Check:
     writes = [call for call in run.history.calls if call.kind not in _TRACELESS and call.is_acknowledged]
     lost = len(run.lost) + run.lost_increments.total() + len(run.lost_members) + run.jobs.unexplained_losses
-    finding = _finding("no acknowledged write is lost", _why_lossy(run.scenario), lost, len(writes), "write")
+    used = {call.key for call in run.calls}
+    examined = len(writes) if lost else sum(call.key in used for call in writes)
+    finding = _finding("no acknowledged write is lost", _why_lossy(run.scenario), lost, examined, "write")
     increments = {call for call in writes if run.lost_increments[call.key]}
     return Check(finding, writes, run.lost | increments | run.lost_members | run.jobs.lost)
 
@@ -97,7 +102,9 @@ def _refusals(run: Run) -> Check:
 
 def _freshness(run: Run) -> tuple[Check, Check]:
     scenario = run.scenario
-    reads = {call for call in run.of_kind(Kind.GET) if not call.error} - run.reads.excused
+    load = scenario.load
+    cached = run.of_kind(Kind.CACHED) if load.ttl_s or Kind.INVALIDATE_TAG in load.mix else []
+    reads = {call for call in (*run.of_kind(Kind.GET), *cached) if not call.error} - run.reads.excused
     wrong = run.reads.stale | run.reads.misses
     first_fault_s = min((event.begin_s for event in scenario.events), default=math.inf)
     early = {call for call in reads if call.end_s < first_fault_s}
@@ -125,12 +132,14 @@ def _finding(guarantee: str, why_not_covered: str, wrong: int, examined: int, no
 def _convergence(run: Run) -> Check:
     guarantee = "the replicas agree in the end"
     why_not = _EVICTION if _evicts(run.scenario) else ""
-    differing = set(run.versions.differing())
-    finding = _finding(guarantee, why_not, len(differing), len(run.history.owners), "key")
+    differing = set(run.agreement.differing())
+    owners = run.history.owners
+    calls = [call for call in run.history.calls if call.key in owners and (call.is_write or call.has_loaded)]
+    examined = owners if differing else {call.key for call in run.calls} & owners.keys()
+    finding = _finding(guarantee, why_not, len(differing), len(examined), "key")
     if run.history.unfinished and not why_not:
         finding = Finding(guarantee, Status.VIOLATED, f"after {seconds(SETTLE_LIMIT_S)}, {run.history.unfinished}")
-    writes = [call for call in run.history.calls if call.is_write and call.key in run.history.owners]
-    return Check(finding, writes, [call for call in writes if call.key in differing])
+    return Check(finding, calls, [call for call in calls if call.key in differing])
 
 
 def _why_lossy(scenario: Scenario) -> str:

@@ -24,6 +24,16 @@ class Remains:
 
 
 @attrs.frozen
+class Hints:
+    """As the nodes counted them. Those that hold only a key are not among the changes."""
+
+    stored: int = 0
+    """Counts each write, although the writes of one key share a hint."""
+    delivered: int = 0
+    dropped: int = 0
+
+
+@attrs.frozen
 class History:
     """Every call, and every change to a replica or hint."""
 
@@ -31,10 +41,9 @@ class History:
     """In the order in which they began."""
     changes: Sequence[StoreEvent]
     owners: Mapping[str, Sequence[str]]
-    """At the end, for each key of a plain value."""
+    """At the end, for each key in the replicated store. Locks and tags are elsewhere."""
     remains: Remains
-    hints: int = 0
-    """As the nodes counted them. Those that hold only a key are not among the changes."""
+    hints: Hints = attrs.field(factory=Hints)
     unfinished: str = ""
     """What the cluster still had to do when the wait for it ended."""
     had_hot_keys: bool = False

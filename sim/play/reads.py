@@ -19,7 +19,8 @@ class Reads:
     """The gets and cached calls that did not return the latest value."""
 
     stale: set[Call] = attrs.field(factory=set)
-    """They returned a value although a newer write had been acknowledged before they began."""
+    """They returned a value although a newer write had been acknowledged before they began, or a cached result
+    after its TTL."""
     deleted: set[Call] = attrs.field(factory=set)
     """The stale reads for which the newer write was a delete."""
     invalidated: set[Call] = attrs.field(factory=set)
@@ -70,7 +71,7 @@ def judged(calls: Sequence[Call], load: Load, clock_error_s: float = 0.0) -> Rea
     reads = Reads()
     _judge_misses(reads, calls, load, clock_error_s)
     _judge_hits(reads, calls, load)
-    _judge_cached_results(reads, calls, load)
+    _judge_cached_results(reads, calls, load, clock_error_s)
     return reads
 
 
@@ -119,13 +120,16 @@ def _judge_hits(reads: Reads, calls: Sequence[Call], load: Load) -> None:
                 reads.excused.add(get)
 
 
-def _judge_cached_results(reads: Reads, calls: Sequence[Call], load: Load) -> None:
+def _judge_cached_results(reads: Reads, calls: Sequence[Call], load: Load, clock_error_s: float) -> None:
     loads = {(call.key, call.value): call for call in calls if call.has_loaded}
     invalidated = _began(calls, Kind.INVALIDATE_TAG)
+    lasts_s = (load.ttl_s or math.inf) + clock_error_s
     for call in calls:
-        source = loads.get((call.key, call.value))
-        if source is not None and source.end_s < invalidated.at(call.begin_s, load.tag_of(call.key)):
+        if (source := loads.get((call.key, call.value))) is None:
+            continue
+        if source.end_s < invalidated.at(call.begin_s, load.tag_of(call.key)):
             reads.invalidated.add(call)
+        if call in reads.invalidated or source.end_s + lasts_s < call.begin_s:
             reads.stale.add(call)
 
 

@@ -34,7 +34,7 @@ class Count(NamedTuple):
 
 
 _COUNTS: Final = (
-    Count("stale_reads", "Stale reads", "returned a value after a newer write was acknowledged"),
+    Count("stale_reads", "Stale reads", "returned a value that a newer write or a TTL had outdated"),
     Count("deleted_reads", "  of deleted values", "", Kind.DELETE),
     Count("invalidated_reads", "  of invalidated values", "", Kind.INVALIDATE_TAG),
     Count("misses", "Misses", "found nothing, although the key should have had a value"),
@@ -57,8 +57,10 @@ _COUNTS: Final = (
     Count("lost_to_concurrent", "Lost to a concurrent write", "kept as a sibling, but get returns the other value"),
     Count("concurrent_versions", "Concurrent versions", "values that a replica held side by side"),
     Count("resolved_conflicts", "Resolved conflicts", "merges that replaced several siblings"),
-    Count("hints", "Hints", "writes kept for an owner that was away"),
-    Count("hint_repairs", "Repairs by hints", "replicas updated by hinted handoff"),
+    Count("hints", "Hints", "writes kept for an owner that was away; those of one key share a hint"),
+    Count("hints_delivered", "  delivered", "hints handed over when their owner was back"),
+    Count("hints_dropped", "  dropped", "hints that were outdated or expired by then, or were given up"),
+    Count("hint_repairs", "Repairs by hints", "replicas that a hint updated before another repair did"),
     Count("read_repairs", "Repairs by reads", "replicas that a read found outdated"),
     Count("anti_entropy_repairs", "Repairs by anti-entropy", "replicas whose Merkle trees differed"),
     Count("transfer_repairs", "Repairs by state transfer", "replicas copied to a new or restarted owner"),
@@ -83,8 +85,11 @@ _AGREED: Final = "Replicas agreed after"
 _MIXED: Final = "per client"
 
 
-def report(columns: Sequence[Series], own: Series) -> list[Section]:
-    """Return the report on a scenario, or on several variants of it. ``own`` is the one in the file."""
+def report(columns: Sequence[Series], own: Series, *, has_details: bool = False) -> list[Section]:
+    """Return the report on a scenario, or on several variants of it. ``own`` is the one in the file.
+
+    ``has_details`` says that a page or a timeline comes with it.
+    """
     first = own.results[0]
     parts: list[Section]
     if len(columns) > 1:
@@ -92,7 +97,8 @@ def report(columns: Sequence[Series], own: Series) -> list[Section]:
     elif len(own.results) > 1:
         parts = [_by_seed(own), _by_kind(own), _totals(own), _verdict(own)]
     else:
-        tip = [f"To see why, add --report run.html or --timeline {first.notable_key}"] if first.notable_key else []
+        needs_tip = first.notable_key and not has_details
+        tip = [f"To see why, add --report run.html or --timeline {first.notable_key}"] if needs_tip else []
         parts = [_by_phase(first, own.scenario.load), _by_kind(own), _totals(own, tip), _verdict(own)]
     return [setup_table(own), *parts, _ring_changes(own), _expectations(own)]
 

@@ -27,8 +27,8 @@ from ..report.recording import Period, Recording
 from ..world.wiretap import Wiretap
 from ..world.world import PORT, World
 from .calling import Caller, read_remains
-from .history import History, name_value
-from .load import Call
+from .history import Hints, History, name_value
+from .load import Call, Kind
 from .ring_changes import ring_changes
 from .scenario import Event, Scenario
 
@@ -145,11 +145,15 @@ class _Stage:
         """Return the history. The last reads are not part of it, because they repair the replicas."""
         world = self._world
         placement = next(each.node.members.placement for each in world.machines.values() if each.node is not None)
-        keys = dict.fromkeys(call.key for call in self._calls if call.stores_value)
+        keys = dict.fromkeys(call.key for call in self._calls if call.kind not in (Kind.LOCK, Kind.INVALIDATE_TAG))
         owners = {key: placement.owners(partition_of_key(key.encode(), placement.shift)) for key in keys}
         changes = [attrs.evolve(change, at_s=change.at_s - self._start_s) for change in world.recorder.store_events]
         recording = None if self._tap is None else self._recording(self._tap)
-        hints = sum(counters.hints_stored for counters in self._counters)
+        hints = Hints(
+            stored=sum(each.hints_stored for each in self._counters),
+            delivered=sum(each.hints_delivered + each.hints_offered for each in self._counters),
+            dropped=sum(each.hints_superseded + each.hints_expired + each.hints_lost for each in self._counters),
+        )
         unfinished = world.unfinished()
         with self._patient_client("(audit)") as auditor:
             remains = read_remains(auditor, self._calls)

@@ -76,7 +76,9 @@ def shown_calls(run: Run) -> dict[Call, ShownCall]:
         found = list(conflicts(recording, key.encode()))
         for write in rivals.intersection(by_key[key]):
             dots = set(dots_of(recording, requests[write]))
-            shown[write].why = next((each.why for each in found if dots.intersection(each.dots)), "")
+            lost = [each.why for each in found if each.loser in dots]
+            won = [each.why for each in found if each.winner in dots and write in run.second_winners]
+            shown[write].why = next(iter(lost + won), "")
     return shown
 
 
@@ -125,7 +127,7 @@ def _remarks(run: Run, call: Call) -> Iterator[tuple[Flaw | None, str]]:
         (Flaw.STALE, "STALE", call in run.reads.stale),
         (None, "deleted", call in run.reads.deleted),
         (None, "invalidated", call in run.reads.invalidated),
-        (Flaw.STALE, "MISSING", call in run.reads.misses),
+        (Flaw.MISSED, "MISSING", call in run.reads.misses),
         (Flaw.HARMED, "EXPIRED after a renewal", call in run.reads.expired),
         (Flaw.HARMED, "LOST", call in run.lost or call in run.lost_members or call in run.jobs.lost),
         (Flaw.HARMED, "SECOND WINNER", call in run.second_winners),

@@ -17,6 +17,8 @@ class Flaw(enum.StrEnum):
     HARMED = "harmed"
     """It was lost, or got what another client got too."""
     STALE = "stale"
+    MISSED = "missed"
+    """It found nothing, although its key should have had a value."""
     FAILED = "failed"
     CONFLICT = "conflict"
     SLOW = "slow"

@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 import attrs
 
 from dynacache.common.versioning.actors import Dot
+from dynacache.common.versioning.hybrid_clock import milliseconds
 from dynacache.common.versioning.kernel import REGISTER, Version
 from dynacache.common.wire import messages as kinds
 from dynacache.common.wire.replies import Value
@@ -49,10 +50,11 @@ class _Write:
 
 
 class Conflict(NamedTuple):
-    """A replica came to hold two versions side by side."""
+    """A replica or a hint came to hold two versions side by side."""
 
     change: Change
-    dots: tuple[Dot, Dot]
+    winner: Dot
+    loser: Dot
     why: str
 
 
@@ -83,20 +85,22 @@ def why_stale(recording: Recording, read: Sequence[Message], missed: Sequence[Me
 
 
 def conflicts(recording: Recording, key: Subject) -> Iterator[Conflict]:
-    """Yield each change of a replica that puts two different writes side by side for the first time."""
+    """Yield each change that puts two different writes side by side for the first time."""
     replicas = recording.replicas(key)
     births = replicas.births
     known: set[tuple[Dot, Dot]] = set()
     for change in replicas.changes:
-        if change.hint_for or len(change.values) < 2:
+        if len(change.values) < 2:
             continue
-        dots = sorted((dot for dot in siblings_of(change.state) if dot in births), key=lambda dot: births[dot].moment)
+        ranking = siblings_of(change.state)
+        dots = sorted((dot for dot in ranking if dot in births), key=lambda dot: births[dot].moment)
         pairs = [
             pair for pair in combinations(dots, 2) if pair not in known and _differ(*map(births.__getitem__, pair))
         ]
         known.update(pairs)
         for pair in pairs:
-            yield Conflict(change, pair, _why_concurrent(recording, key, *pair))
+            winner, loser = sorted(pair, key=ranking.index)
+            yield Conflict(change, winner, loser, _why_concurrent(recording, key, *pair))
 
 
 def dots_of(recording: Recording, requests: Sequence[Message]) -> list[Dot]:
@@ -197,11 +201,14 @@ def _why_concurrent(recording: Recording, key: Subject, earlier_dot: Dot, later_
     made = f"{later.node} coordinated {later.name} at {recording.time(later.moment.at_s)}"
     if earlier.moment.at_s <= recording.complete_since_s:
         return f"{made} beside {earlier.name}, and {UNKNOWN}."
+    births = recording.replicas(key).births
     if _knows(recording, later.node, earlier, before):
-        if any(has_context(each.wire) and later_dot in dots_of(recording, [each]) for each in recording.messages[key]):
+        if 0 < births[earlier_dot].version.expire_ms <= milliseconds(births[later_dot].version.time):
+            return f"{made} and left {earlier.name} beside it, because that had expired."
+        requests = (each for each in recording.messages[key] if each.topic is Topic.REQUEST and not each.is_answer)
+        if any(has_context(each.wire) and later_dot in dots_of(recording, [each]) for each in requests):
             return f"{made} and left {earlier.name} beside it, because its writer had not read that."
         return f"{made} and left {earlier.name} beside it although it had seen that, and {UNKNOWN}."
-    births = recording.replicas(key).births
     same = [
         each for each in births.values() if each.version.kind == REGISTER and not _differ(each, births[earlier_dot])
     ]
@@ -220,12 +227,19 @@ def _why_missing(recording: Recording, write: _Write, node: str, moment: Moment)
         for each in recording.messages_between(write.subject, write.moment, moment)
         if each.frame.target == node and write.is_in(each)
     ]
-    reason = _why_undelivered(recording, sent, moment) if sent else _why_unsent(recording, write, node)
-    hints = recording.replicas(write.subject).hints_at(moment)
-    holders = [each.node for each in hints if each.hint_for == node and _refers_to(recording, each, write, moment)]
-    return (
-        f"{reason}, and the hint for {node} was still on {holders[0]}" if holders and UNKNOWN not in reason else reason
-    )
+    reason = _why_undelivered(recording, sent, moment) if sent else _why_unsent(recording, write, node, moment)
+    holder = "" if UNKNOWN in reason else _hint_holder(recording, write, node, moment)
+    return f"{reason}, and the hint for {node} was still on {holder}" if holder else reason
+
+
+def _hint_holder(recording: Recording, write: _Write, node: str, moment: Moment) -> str:
+    """Return who still holds the hint that this write made: the fallback node that got it, or else its coordinator."""
+    replicas = recording.replicas(write.subject)
+    held = (each for each in replicas.hints_at(moment) if each.hint_for == node)
+    holders = {each.node for each in held if _refers_to(recording, each, write, moment)}
+    hints = (each for each in replicas.changes if each.hint_for == node and each.moment <= moment)
+    first = next((each.node for each in hints if not each.state.dots.keys().isdisjoint(write.dots)), write.node)
+    return first if first in holders else ""
 
 
 def _refers_to(recording: Recording, hint: Change, write: _Write, moment: Moment) -> bool:
@@ -273,7 +287,7 @@ def _why_undelivered(recording: Recording, sent: Sequence[Message], moment: Mome
     return f"{subject} was still on its way, which took {seconds(frame.due_s - frame.sent.at_s)}"
 
 
-def _why_unsent(recording: Recording, write: _Write, node: str) -> str:
+def _why_unsent(recording: Recording, write: _Write, node: str, moment: Moment) -> str:
     at_s = write.moment.at_s
     owners = recording.owners(write.subject, write.node, at_s)
     view = recording.view(write.node, node, write.moment)
@@ -286,9 +300,17 @@ def _why_unsent(recording: Recording, write: _Write, node: str) -> str:
     if recording.is_cut(write.node, node, at_s) or recording.is_cut(node, write.node, at_s):
         return f"{made} while cut off from {node}{believed}"
     if owners and node not in owners:
-        return f"{made} while {node} was not an owner of the key"
+        return _why_standing_in(recording, node, owners, moment)
     if not believed and recording.was_unreachable(write.node, node, at_s):
         believed = ", which it took for unreachable"
     if believed:
         return f"{made} without a message to {node}{believed}"
     return f"{made} without a message to {node}, and {UNKNOWN}"
+
+
+def _why_standing_in(recording: Recording, node: str, owners: Sequence[str], moment: Moment) -> str:
+    at_s = moment.at_s
+    cut_off = [each for each in owners if recording.is_cut(node, each, at_s) or recording.is_cut(each, node, at_s)]
+    if cut_off:
+        return f"{node} is not an owner of the key, and the network partition cut it off from {', '.join(cut_off)}"
+    return f"{node} was not an owner of the key when that was written"

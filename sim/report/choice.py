@@ -1,5 +1,6 @@
-"""Chooses the keys from which a reader learns most: few keys that together show everything that happened in a run."""
+"""Chooses what a reader learns most from: few keys that together show all that happened, and a long diagram's rows."""
 
+from bisect import bisect_left
 from collections import Counter, defaultdict
 from collections.abc import Sequence
 from typing import Final, NamedTuple
@@ -11,9 +12,12 @@ from .calls import Flaw, ShownCall
 from .causes import conflicts
 from .labels import Subject
 from .recording import Recording
+from .timeline import Kind, Row
 
 _LEAST: Final = 3
 _MOST: Final = 6
+_STATES: Final = (Kind.REPLICA, Kind.PROCESS)
+"""These rows color the lanes below them."""
 
 
 class _Lesson(NamedTuple):
@@ -24,6 +28,7 @@ class _Lesson(NamedTuple):
 _LESSONS: Final[dict[Flaw | Repair, _Lesson]] = {
     Flaw.HARMED: _Lesson(32, "lost or doubled call"),
     Flaw.STALE: _Lesson(8, "stale read"),
+    Flaw.MISSED: _Lesson(8, "missed read"),
     Flaw.CONFLICT: _Lesson(8, "conflict"),
     Flaw.FAILED: _Lesson(4, "failed call"),
     Repair.HINT: _Lesson(2, "hinted handoff"),
@@ -61,6 +66,23 @@ def ranked(recording: Recording, calls: Sequence[ShownCall], first: Subject | No
         chosen.append(best)
         shown.update(found[best])
     return [Key(key, _text(found[key]), key in chosen) for key in (*chosen, *rest)]
+
+
+def most_telling(rows: Sequence[Row], count: int) -> list[int]:
+    """Return the positions of some rows: faults, findings, what the replicas held, and then what led to a finding."""
+    findings = [number for number, row in enumerate(rows) if _is_finding(row)] or [0]
+
+    def rank(number: int) -> tuple[bool, bool, bool, bool, int]:
+        row = rows[number]
+        is_conflict = bool(row.why) and row.call is None
+        following = findings[min(bisect_left(findings, number), len(findings) - 1)]
+        return row.kind is Kind.FAULT, is_conflict, _is_finding(row), row.kind in _STATES, -abs(following - number)
+
+    return sorted(sorted(range(len(rows)), key=rank, reverse=True)[:count])
+
+
+def _is_finding(row: Row) -> bool:
+    return bool(row.why or (row.kind is Kind.RESULT and row.call and row.call.flaws))
 
 
 def _lessons(

@@ -10,6 +10,7 @@ import hashlib
 import json
 from collections.abc import Collection, Iterator, Sequence
 from importlib.resources import files
+from itertools import pairwise
 from string import Template
 from typing import Any, Final, NamedTuple, TypeVar
 
@@ -17,7 +18,7 @@ import attrs
 
 from ..faults.wording import counted
 from .calls import Flaw, ShownCall, by_subject
-from .choice import ranked
+from .choice import most_telling, ranked
 from .labels import Subject, name_of
 from .overview import periods_of
 from .recording import Condition, Recording, View
@@ -202,20 +203,18 @@ class _Packer:
 
     def _diagram(self, subject: Subject) -> dict[str, Any]:
         rows = rows_of(self._recording, subject, self._calls_by_key)
-        explained = [number for number, row in enumerate(rows) if row.why]
-        flawed = [number for number, row in enumerate(rows) if row.call and row.call.flaws]
-        first_finding = min(explained or flawed, default=0)
-        first = max(0, min(first_finding - ROWS_LIMIT // 5, len(rows) - ROWS_LIMIT))
+        kept = most_telling(rows, ROWS_LIMIT)
         return {
             "owners": self._recording.owners(subject),
             "events": len(rows),
-            "rows": [self._row(row) for row in rows[first : first + ROWS_LIMIT]],
+            "rows": [self._row(rows[number], number > before + 1) for before, number in pairwise([-1, *kept])],
         }
 
-    def _row(self, row: Row) -> list[float]:
+    def _row(self, row: Row, follows_gap: bool) -> list[float]:
         """``dom.js`` names these fields."""
         traits = [row.kind, row.topic, row.fate.name.lower(), row.is_answer and "answer", row.is_refusal and "refusal"]
         traits.append(row.call is not None and row.call.is_read and not row.call.flaws and "routine")
+        traits.append(follows_gap and "after-gap")
         style = " ".join(each for each in traits if isinstance(each, str))
         texts = (style, "\n".join(row.hosts), row.target, row.label, row.text, row.why, "\n".join(row.values))
         call = -1 if row.call is None else self._call_numbers.get(row.call, -1)

@@ -11,7 +11,7 @@ from dynacache.common.wire import messages as kinds
 
 from ..faults.wording import seconds
 from ..recording.frames import Moment
-from .calls import Flaw, ShownCall, at_coordinator
+from .calls import ShownCall, at_coordinator
 from .causes import conflicts
 from .labels import Marker, Subject, name_of
 from .messages import Message, Topic
@@ -126,7 +126,7 @@ def _traffic(recording: Recording, messages: Sequence[Message], calls: Sequence[
         yield from late
     for call, reply in endings.items():
         text = result_of(recording, call)
-        is_explained_here = Flaw.STALE in call.flaws or call.resolves_conflict
+        is_explained_here = call.is_read or call.resolves_conflict
         why = call.why if is_explained_here else ""  # a conflict is explained where the versions meet
         if reply is None or reply.frame.arrived is None:
             yield Row(Moment(call.end_s), Kind.RESULT, (call.client,), call.outcome, text, call=call, why=why)
@@ -187,16 +187,18 @@ def _changes(recording: Recording, subject: Subject) -> Iterator[Row]:
             prepared[change.text].append(change)
     for changes in prepared.values():
         yield attrs.evolve(_change(changes[0], ""), moment=begin, hosts=tuple(each.node for each in changes))
-    whys = {conflict.change.moment: conflict.why for conflict in conflicts(recording, subject)}
+    whys = defaultdict(list)
+    for conflict in conflicts(recording, subject):
+        whys[conflict.change.moment].append(conflict.why)
     for change in replicas.changes:
         if change.moment > begin:
-            yield _change(change, "" if change.hint_for else whys.get(change.moment, ""))
+            yield _change(change, " ".join(whys[change.moment]) if len(change.values) > 1 else "")
 
 
 def _change(change: Change, why: str) -> Row:
     if change.hint_for:
         label = "hint gone" if change.is_removal else f"hint for {change.hint_for}"
-        return Row(change.moment, Kind.HINT, (change.node,), label, change.text)
+        return Row(change.moment, Kind.HINT, (change.node,), label, change.text, why=why)
     label = " | ".join(change.values) or change.held.partition(" ")[0]
     return Row(change.moment, Kind.REPLICA, (change.node,), label, change.text, values=change.values, why=why)
 

@@ -4,7 +4,7 @@
 const byId = (id) => document.getElementById(id);
 const run = JSON.parse(byId("data").textContent);
 
-const FLAW_NAMES = { harmed: "lost or twice", stale: "stale", failed: "failed", conflict: "conflict", slow: "slow" };
+const FLAW_NAMES = { harmed: "lost or twice", stale: "stale", missed: "missed", failed: "failed", conflict: "conflict", slow: "slow" };
 
 /** The calls, in the order in which they began. `took` is negative if it is not known. */
 const calls = run.calls.map(([begin, took, key, bits, ...texts], number) => {

@@ -3,6 +3,8 @@
 const LISTED_AT_ONCE = 200;
 const LEGEND = { request: "request", write: "replication", read: "replica read", vote: "vote", hint: "hint", repair: "repair" };
 let diagram = null;
+/** The marks and listed calls that were chosen. */
+const origins = [];
 
 function drawHeader() {
   document.title = `${run.title} · dynacache simulator`;
@@ -51,7 +53,7 @@ function drawCall(call) {
   const result = element("span", { class: `tinted ${call.flaws[0] ?? ""}` }, resultText(call));
   const summary = element("span", {}, element("b", {}, call.client), " on ", element("code", {}, call.key.name), `: ${call.action} `, result);
   const why = call.why && element("span", { class: "muted" }, call.why);
-  return button({ class: "call" }, () => openCall(call), element("time", {}, time(call.begin)), summary, why);
+  return button({ class: "call" }, (event) => openCall(call, event.currentTarget), element("time", {}, time(call.begin)), summary, why);
 }
 
 /** Begins with the calls of a failed verdict, or else with those that have an explanation, or at least a flaw. */
@@ -91,7 +93,7 @@ function openKey(key, choose = () => null) {
     diagram = new Diagram(byId("diagram"), key, showSelection);
     drawReplicas(key, diagram.rows, diagram.colorOf, (row) => diagram.select(row));
     const owners = key.owners.length ? `owned by ${key.owners.join(", ")}` : "";
-    const part = key.rows.length < key.events ? `${number(key.rows.length)} of its ${number(key.events)} events` : "";
+    const part = key.rows.length < key.events ? `${number(key.rows.length)} of its ${number(key.events)} events, with a dashed line at each gap` : "";
     byId("key-title").replaceChildren(element("code", {}, key.name), " ", element("small", {}, [owners, part].filter(Boolean).join("; ")));
     byId("all-keys").value = run.keys.indexOf(key);
     for (const each of run.keys) each.button?.setAttribute("aria-pressed", each === key);
@@ -102,10 +104,15 @@ function openKey(key, choose = () => null) {
   if (row) diagram.select(row);
 }
 
-function openCall(call) {
+/** Shows a call's result, or for a conflict the row where the versions meet. Back leads to `origin`. */
+function openCall(call, origin) {
   if (!call.key.rows) return announce(`This file has no room for the diagram of ${call.key.name}. Ask for it with --timeline.`);
-  openKey(call.key, (rows) => rows.findLast((row) => row.call === call && row.kind === "result"));
-  if (diagram.selected?.call !== call) announce("This diagram has no row for that call, and opens elsewhere.");
+  history.replaceState({ origin: origins.push(origin) - 1 }, "");
+  history.pushState(null, "");
+  const isConflict = (row) => call.why && !row.call && row.why.includes(call.why);
+  const isResult = (row) => row.call === call && row.kind === "result";
+  openKey(call.key, (rows) => rows.find(isConflict) ?? rows.findLast(isResult));
+  if (!isConflict(diagram.selected) && !isResult(diagram.selected)) announce("This diagram has no row for that call, and opens elsewhere.");
   byId("key-view").scrollIntoView();
   byId("diagram").focus({ preventScroll: true });
 }
@@ -140,6 +147,12 @@ function followAddress() {
   return true;
 }
 
+function followHistory(event) {
+  const origin = origins[event.state?.origin];
+  if (origin) origin.focus();
+  else followAddress();
+}
+
 drawHeader();
 drawOverview(openCall);
 byId("verdicts").append(...run.verdicts.map(drawVerdict));
@@ -151,7 +164,7 @@ drawLegend();
 byId("previous").addEventListener("click", () => diagram.step(-1));
 byId("next").addEventListener("click", () => diagram.step(1));
 byId("routine").addEventListener("change", showRoutine);
-addEventListener("hashchange", followAddress);
+addEventListener("popstate", followHistory);
 byId("key-section").hidden = !run.keys.length;
 if (run.keys.length && !followAddress()) openKey(run.keys[0]);
 showSelection.hasBegun = true;

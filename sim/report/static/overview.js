@@ -88,14 +88,22 @@ function latencyTrack(own) {
 function flawTrack(client, flaw, flawed, openCall) {
   const marks = flawed.map((call) => {
     const style = extent(call.begin, call.begin + Math.max(0, call.took));
-    return button({ class: `mark ${flaw}`, title: callText(call), style }, () => openCall(call));
+    return button({ class: `mark ${flaw}`, title: callText(call), style }, (event) => openCall(call, event.currentTarget));
   });
   const name = `${number(run.tallies[client][flaw])} ${FLAW_NAMES[flaw]}`;
   const hint = flaw === "slow" ? `over ${duration(run.slow)}` : name;
   const label = element("span", { class: `tinted ${flaw}`, title: hint }, name);
   const made = track(label, { class: "marks", role: "toolbar", "aria-label": `Client ${client}: ${name}` }, marks);
   rove(made, marks);
+  made.addEventListener("pointermove", (event) => raiseNearest(marks, event.clientX));
   return made;
+}
+
+/** Marks overlap, so the one whose center is nearest to the pointer comes to the front. */
+function raiseNearest(marks, x) {
+  const distances = marks.map((mark) => mark.getBoundingClientRect()).map((box) => Math.abs(box.left + box.width / 2 - x));
+  const nearest = distances.indexOf(Math.min(...distances));
+  marks.forEach((mark, index) => mark.classList.toggle("nearest", index === nearest));
 }
 
 function drawOverview(openCall) {

@@ -355,6 +355,30 @@ def demo(tmp_path, monkeypatch):
     assert main(["demo", "down"]) == 0
 
 
+def look_up_key(page, typed, button):
+    page["#key"].clear()
+    page["#key"].send_keys(typed)
+    page.driver.execute_script("arguments[0].click()", page[button])
+
+
+def check_what_both_sides_wrote(page):
+    page.resize(360, 640)
+
+    def hash_is_merged():
+        look_up_key(page, "cart", "#explain")
+        return sum("hash of 5" in row for row in page.texts("#lookup-result tbody tr")) == 3
+
+    until(hash_is_merged, 60, "each owner has the whole hash", 0.5)
+    assert re.fullmatch(r"(n\d(#\d)?:\d ?)+", page.texts("#lookup-result [data-label='Version vector']")[0])
+    assert 0 < page.driver.execute_script("return document.querySelector('.verdict').getBoundingClientRect().top") < 640
+
+    def conflict_is_named():
+        look_up_key(page, "color", "#explain")
+        return any("a conflict of 2 siblings; a read returns the latest" in each for each in page.texts(".verdict"))
+
+    until(conflict_is_named, 60, "the owners have both siblings", 0.5)
+
+
 @pytest.mark.timeout(400)
 def test_charts_and_lookups_through_a_partition_its_healing_and_a_restart(page, demo):
     n1, _, n3, _ = demo
@@ -364,11 +388,6 @@ def test_charts_and_lookups_through_a_partition_its_healing_and_a_restart(page, 
 
     def missing():
         return [each["missing_nodes"] for each in web("GET", "/api/v1/cluster/history").json["samples"]]
-
-    def look_up(typed, button):
-        page["#key"].clear()
-        page["#key"].send_keys(typed)
-        page.driver.execute_script("arguments[0].click()", page[button])
 
     page.driver.get(web.url)
     page.wait_for("#ring", "4/4")
@@ -387,12 +406,12 @@ def test_charts_and_lookups_through_a_partition_its_healing_and_a_restart(page, 
     page.wait_for("#throughput .legend", "lacks a restarted or unreachable node")
     last_line = "return [...document.querySelectorAll('#memory .line')].at(-1).getAttribute('class')"
     assert page.driver.execute_script(last_line) == "line partial"
-    look_up(key, "#read")
+    look_up_key(page, key, "#read")
     page.wait_for("#lookup-result .warning", "the owner n3 did not answer")
     page.wait_for("#throughput .headline", "2 of 4 nodes")
     for node, color in ((n1, "green"), (n3, "blue")):
         assert ask(node.redis_port, "SET", "color", color) == "+OK"
-    look_up("color", "#read")
+    look_up_key(page, "color", "#read")
     page.wait_for("#lookup-result", "green", "did not answer, so this value may be outdated")
     page.driver.refresh()
     page.wait_for("#memory .legend", "A node was away")
@@ -412,21 +431,7 @@ def test_charts_and_lookups_through_a_partition_its_healing_and_a_restart(page, 
     until(has_answering_members_only, 60, "all nodes answer", 0.1)
     page.wait_for("#ring", "4/4")
     until(lambda: len(page.texts("#memory .plot .lacking")) <= earlier_bands, 60, "the other side's history fills in")
-    page.resize(360, 640)
-
-    def hash_is_merged():
-        look_up("cart", "#explain")
-        return sum("hash of 5" in row for row in page.texts("#lookup-result tbody tr")) == 3
-
-    until(hash_is_merged, 60, "each owner has the whole hash", 0.5)
-    assert re.fullmatch(r"(n\d(#\d)?:\d ?)+", page.texts("#lookup-result [data-label='Version vector']")[0])
-    assert 0 < page.driver.execute_script("return document.querySelector('.verdict').getBoundingClientRect().top") < 640
-
-    def conflict_is_named():
-        look_up("color", "#explain")
-        return any("a conflict of 2 siblings; a read returns the latest" in each for each in page.texts(".verdict"))
-
-    until(conflict_is_named, 60, "the owners have both siblings", 0.5)
+    check_what_both_sides_wrote(page)
 
     assert main(["demo", "kill", "n3", "n4"]) == main(["demo", "start", "n3", "n4"]) == 0
     until(lambda: missing()[-1] == 0, 60, "the restarted nodes have a history", 0.5)

@@ -35,6 +35,7 @@ def test_nothing_goes_wrong_without_faults(calm):
 def test_a_partition_costs_fresh_reads_at_the_default_levels(split):
     totals = split.totals()
     assert min(totals.stale_reads, totals.hints, split.agreed_after_s()) > 0
+    assert 0 < totals.hints_delivered + totals.hints_dropped <= totals.hints
     assert totals.concurrent_versions > totals.lost_to_concurrent > totals.lost_writes == 0
     assert verdict(split, "through faults") == "not covered"
     before, during = split.over_time("b", [0, 1])

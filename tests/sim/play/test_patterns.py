@@ -6,12 +6,15 @@ import pytest
 from dynacache.client.handles.lists import List
 from dynacache.client.locks import Lease
 from dynacache.errors import Overloaded
+from sim.hosting.client import HostedClient
 from sim.play.calling import Caller
 from sim.play.counts import Run, Totals
+from sim.play.guarantees import checks
 from sim.play.load import Kind
 from sim.play.results import Result, Series
 from tests.sim.play.scenarios import PATTERNS, played, verdict
 
+CACHED = "duration = 2\nload = { keys = 2, ttl = 0.5, mix = { cached = 1 } }"
 ALONE = "fault = [{at = 1, partition = [['a'], ['n1', 'n2', 'n3', 'b']]}]\n"
 HALVES = "nodes = 4\nfault = [{at = 1, partition = [['n1', 'n2', 'a'], ['n3', 'n4', 'b']]}]\n"
 
@@ -35,6 +38,37 @@ def test_a_run_repeats_exactly(healthy):
 def test_concurrent_callers_share_one_load():
     run = played("duration = 1\nload = { keys = 2, query_time = '400ms', mix = { cached = 1 } }")
     assert run.totals() == Totals(calls=40, database_loads=2)
+
+
+def test_the_verdicts_cover_a_load_of_cached_calls():
+    run = played(CACHED)
+    durability, refusals, freshness, _, agreement = checks(run)
+    assert durability.finding.status == refusals.finding.status == "not checked"
+    assert (freshness.finding.status, len(freshness.examined)) == ("held", len(run.calls))
+    assert agreement.finding[1:] == ("held", "checked 2 keys")
+    assert {call.key for call in agreement.examined if call.client} == {"f1", "f2"}
+    assert verdict(played(CACHED.replace("ttl = 0.5, ", "")), "before any") == "not checked"
+
+
+def test_a_cached_result_that_outlives_its_ttl_is_a_violation(monkeypatch):
+    cached = HostedClient.cached
+    monkeypatch.setattr(HostedClient, "cached", lambda client, **options: cached(client, **options | {"ttl": 60}))
+    assert verdict(played(CACHED), "before any") == "violated"
+
+
+def test_a_loss_is_a_violation_although_the_load_has_no_write():
+    run = played(CACHED)
+    history = attrs.evolve(run.history, remains=attrs.evolve(run.history.remains, at_rest=set()))
+    assert verdict(Run.of(run.scenario, 1, history), "is lost") == "violated"
+
+
+@pytest.mark.parametrize("kind", ["cached", "increment", "add_member", "push"])
+def test_a_replica_that_misses_the_last_change_is_a_violation(kind):
+    run = played(f"duration = 1\nload = {{ keys = 1, rate = 3, mix = {{ {kind} = 1 }} }}")
+    assert verdict(run, "agree") == "held"
+    last = next(each for each in reversed(run.history.changes) if each.key == run.calls[0].key.encode())
+    changes = [each for each in run.history.changes if each is not last]
+    assert verdict(Run.of(run.scenario, 1, attrs.evolve(run.history, changes=changes)), "agree") == "violated"
 
 
 def test_a_client_without_its_cache_loads_instead_of_failing():

@@ -87,6 +87,17 @@ def test_a_large_run_keeps_a_sample_and_says_so(split, monkeypatch):
     assert [key for key in others if "rows" in key] == []
 
 
+def test_a_long_diagram_drops_ordinary_rows_before_findings(split, monkeypatch):
+    def reasons(key):
+        data = data_of(html_of(split, key))
+        return [data["strings"][row[7]] for row in data["keys"][0]["rows"] if row[7]]
+
+    key = min(call.key for call in split.hidden)
+    everything = reasons(key)
+    monkeypatch.setattr(page, "ROWS_LIMIT", len(everything) + 10)
+    assert reasons(key) == everything
+
+
 def test_keys_and_values_stay_text(awkward):
     text = html(awkward)
     assert "<img" not in text
@@ -101,7 +112,7 @@ def test_the_page_in_a_browser(split, awkward, chromium_paths, tmp_path):
     with chromium(*chromium_paths) as browser:
         browser.resize(360, 800)
         browser.requests()
-        for name, check in (("split.html", check_keyboard), ("awkward.html", check_text)):
+        for name, check in (("split.html", check_keyboard), ("split.html", check_marks), ("awkward.html", check_text)):
             url = (tmp_path / name).as_uri()
             browser.driver.get(url)
             check(browser)
@@ -139,6 +150,21 @@ def check_keyboard(browser):
     assert browser.texts("#calls-heading")[0].startswith("No acknowledged write is lost")
     press(Keys.TAB, Keys.ARROW_DOWN, Keys.ENTER)
     assert "coordinated by" in selected()
+
+
+def check_marks(browser):
+    driver = browser.driver
+    marks = driver.find_elements("css selector", ".mark.stale, .mark.conflict")
+    assert len(marks) > 5
+    for mark in marks:
+        driver.execute_script("arguments[0].scrollIntoView({block: 'center'})", mark)
+        ActionChains(driver, duration=0).move_to_element(mark).click().perform()
+        (selected,) = browser.texts("#diagram [aria-selected]")
+        is_conflict = "conflict" in mark.get_attribute("class")
+        assert (", sibling " if is_conflict else mark.get_attribute("title").partition(": ")[2]) in selected
+        assert "Why: " in selected
+        driver.back()
+        assert driver.switch_to.active_element == mark
 
 
 def check_text(browser):
