@@ -51,6 +51,7 @@ class Codec:
     encode_element: Callable[[Any], bytes] = encode_element
     decode: Callable[[int, bytes], Any] = decode_value
     is_pickle: bool = False
+    is_built_in: bool = False
     read_value: results.Decoder = attrs.field(init=False)
     read_fetched: results.Decoder = attrs.field(init=False)
     read_written: results.Decoder = attrs.field(init=False)
@@ -75,7 +76,7 @@ class Codec:
         return decoder if self.decode is decode_value else functools.partial(decoder, decode=self.decode)
 
 
-BUILT_IN: Final = Codec()
+BUILT_IN: Final = Codec(is_built_in=True)
 
 
 def codec_of(serializer: Any) -> Codec:

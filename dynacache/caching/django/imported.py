@@ -12,8 +12,9 @@ import attrs
 
 from dynacache.client import results
 from dynacache.client.calls import Call
+from dynacache.client.models import encode_with_models
 from dynacache.client.requests import Requests
-from dynacache.client.serializers import BUILT_IN, Codec
+from dynacache.client.serializers import Codec
 from dynacache.common.encoding.values import encode_item
 from dynacache.common.wire.messages import PAYLOAD_MSGPACK, PAYLOAD_RAW
 from dynacache.common.wire.positions import VALUE_FLAGS_AT
@@ -54,11 +55,10 @@ def _read_presence(reply: results.Reply, default: object, wall_ms: int) -> Prese
 
 def marking_imports(codec: Codec) -> Codec:
     """Return a codec that decodes plain bytes as `Imported`."""
-    if codec is BUILT_IN:  # only that very object stores models
-        return codec
+    encode_plainly = encode_with_models if codec.is_built_in else codec.encode
 
     def encode(value: Any) -> tuple[int, bytes]:
-        flags, payload = codec.encode(value)
+        flags, payload = encode_plainly(value)
         return (PAYLOAD_MSGPACK, encode_item(payload, 0)) if flags & PAYLOAD_RAW else (flags, payload)
 
     def decode(flags: int, payload: bytes) -> Any:

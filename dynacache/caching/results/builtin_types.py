@@ -10,7 +10,7 @@ from typing import Any, Final
 
 import msgpack
 
-from dynacache.client.serializers import BUILT_IN, Codec
+from dynacache.client.serializers import Codec
 from dynacache.common.encoding.extensions import unfrozen
 from dynacache.common.encoding.values import TUPLE, decode_value, encode_value, pack_checked
 from dynacache.errors import InvalidRequest, ProtocolError
@@ -49,7 +49,7 @@ def encode_exact(value: object) -> tuple[int, bytes]:
 
 def encode_checked(codec: Codec, value: object) -> tuple[int, bytes]:
     """Like `encode_exact`, with any serializer."""
-    if codec is BUILT_IN:
+    if codec.is_built_in and type(value) is not bytes:  # the Django backend has its own form for bytes
         return encode_exact(value)
     flags, payload = codec.encode(storable(value) if codec.is_pickle else value)
     decoded = _read_back(value, codec.decode, flags, payload)

@@ -22,7 +22,7 @@ from dynacache.caching.results.typed_values import NO_ANNOTATION, TYPED_HEADER, 
 from dynacache.client.calls import Call
 from dynacache.client.requests import Requests
 from dynacache.client.results import Written
-from dynacache.client.serializers import BUILT_IN, Codec
+from dynacache.client.serializers import Codec
 from dynacache.common.encoding.values import Key, decode_value, is_too_large
 from dynacache.common.wire.messages import PAYLOAD_COMPRESSED, PAYLOAD_MSGPACK, PAYLOAD_RAW
 from dynacache.errors import InvalidRequest, ProtocolError
@@ -146,7 +146,7 @@ def _cause_without_annotation(value: Any) -> Exception:
 
 def _advice(cause: Exception, codec: Codec, refusal: InvalidRequest) -> str:
     """Return the cause of a failure, and only the remedies that can work."""
-    reason = f"{cause if codec is BUILT_IN else refusal!s:.300}"
+    reason = f"{cause if codec.is_built_in else refusal!s:.300}"
     if isinstance(cause, UnnamedClass):
         return f"{reason}; annotate the function's return type with its classes, or {_PICKLE}"
     return f"{reason}; {_PICKLE}, or return built-in types"

@@ -1,6 +1,7 @@
 """The Django backend never returns the encoding of a value that was imported from a Redis backend."""
 
 import asyncio
+import dataclasses
 import gzip
 import lzma
 import pickle
@@ -17,12 +18,20 @@ FORMS = [MENU, b"5", b"-5", zlib.compress(MENU), gzip.compress(MENU, mtime=0), l
 FORMS += [b"false", b'"tea"', b"\xc2", b""]  # JSON and MessagePack
 
 
+@dataclasses.dataclass
+class Article:
+    name: str
+
+
 @pytest.fixture
 def url():
     return f"memory://django-imports/{uuid.uuid4().hex}?timeout=60s"
 
 
-@pytest.fixture(params=[{}, {"near_cache": NearCache(600)}, {"serializer": "json"}], ids=["plain", "near", "json"])
+@pytest.fixture(
+    params=[{}, {"near_cache": NearCache(600)}, {"serializer": "json"}, {"serializer": None}],
+    ids=["plain", "near", "json", "built-in"],
+)
 def cache(url, request):
     backend = DynacacheCache(url, {"OPTIONS": request.param})
     yield backend
@@ -119,3 +128,15 @@ def test_an_imported_session_is_read_only_by_a_site_that_uses_pickle(cache, impo
     assert cache.get_many([key]).get(key) == cache.get(key)
     assert cache.has_key(key) is cache.client.requests.codec.is_pickle
     assert cache.get_or_set(key, dict) == ({"user": 7} if cache.client.requests.codec.is_pickle else {})
+
+
+def test_without_a_serializer_models_and_results_keep_their_types(url):
+    cache = DynacacheCache(url, {"OPTIONS": {"serializer": None}})
+    with cache.client as client:
+        client.set("article", Article("tea"))
+        assert client.get("article", type=Article) == Article("tea")
+        for number, value in enumerate([MENU, ("tea", 2)]):
+            load = client.cached(key=f"result:{number}")(lambda: value)  # noqa: B023
+            assert (repr(load()), repr(load()), load.statistics().hits) == (repr(value), repr(value), 1)
+            assert cache.get(number) is None
+            assert cache.get_or_set(number, MENU) == cache.get(number) == MENU
