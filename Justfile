@@ -19,6 +19,20 @@ setup:
 build *arguments:
     {{python}} -m dynacache.common.extensions {{arguments}}
 
+# Build the source distribution, the pure wheel and a compiled wheel for this platform. Needs the extra `dist`.
+dist folder="dist":
+    #!/bin/sh -e
+    DYNACACHE_COMPILED=0 {{python}} -m build --outdir {{quote(folder)}}
+    compiled=$(mktemp -d)
+    trap 'rm -r "$compiled"' EXIT
+    DYNACACHE_COMPILED=1 {{python}} -m build --wheel --outdir "$compiled"
+    if [ {{os()}} = linux ]; then
+        export PATH="$({{python}} -c 'import sysconfig; print(sysconfig.get_path("scripts"))'):$PATH" # for patchelf
+        {{python}} -m auditwheel repair --wheel-dir {{quote(folder)}} "$compiled"/*.whl
+    else
+        cp "$compiled"/*.whl {{quote(folder)}}
+    fi
+
 # Format the code and sort its imports.
 fmt:
     {{python}} -m ruff check --select I --fix --quiet .

@@ -15,6 +15,7 @@ from docs.measure.processor import describe_processor
 from docs.measure.tables import compared, markdown, read_block, read_rows, value_of, write_block
 from dynacache.cli.bench.application import TARGETS
 from dynacache.cli.bench.application_libraries import LIBRARY_ROWS
+from tests.pages import ROOT, read
 
 
 def before_rounding(cell):
@@ -64,6 +65,13 @@ def test_the_ratio_divides_the_medians_and_the_range_pairs_the_rounds():
     assert table.splitlines()[-1] == "| get | 3,000 | 4,000 | 0.75 (0.50 to 2.0) |"
 
 
+def test_the_first_screen_of_the_readme_quotes_its_table():
+    cut_off = read_rows("failures")[-1]
+    (lost,) = re.findall(r"it lost no write, and Redis Sentinel lost (\d+)", read(ROOT / "README.md"))
+    assert f"**{lost} lost writes**" in cut_off["Redis Sentinel"]
+    assert "lost" not in cut_off["dynacache"]
+
+
 def test_derived_figures_are_current():
     derived = derived_blocks()
     assert {name: read_block(name) for name in derived} == derived, "run: python -m docs.measure --only"
@@ -105,11 +113,11 @@ def test_a_figure_is_derived_only_once_its_table_is_measured(scratch_pages):
     assert "failures" not in derived_blocks()
 
 
-def test_the_readme_has_the_best_and_the_worst_ratio_of_a_network_call():
+def test_the_readme_has_the_worst_ratio_of_a_network_call():
     rows = [row for table in ("application", "batches", "resp") for row in read_rows(table)]
     ratios = [value_of(row["Ratio to Redis"]) for row in rows if "get, near-cache hit" not in row.values()]
     shown = [value_of(row["Ratio to Redis"]) for row in read_rows("speed")]
-    assert (shown[0], shown[-1]) == (max(ratios), min(ratios)), "choose other rows in docs/measure/headline.py"
+    assert shown[-1] == min(ratios), "choose other rows in docs/measure/headline.py"
 
 
 def test_a_cell_of_the_failover_table_has_every_median_that_is_not_zero(scratch_pages):

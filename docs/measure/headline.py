@@ -9,7 +9,6 @@ import math
 from docs.measure.failover import figures_in
 from docs.measure.features import CPU_COLUMN, PRODUCTION
 from docs.measure.tables import NotMeasured, Row, markdown, read_block, read_rows, value_of
-from dynacache.cli.bench.application_calls import CACHED_MIX
 from dynacache.cli.bench.capacity.run import SKEW
 
 _EXAMPLE_RATE = 10_000
@@ -20,11 +19,11 @@ _LARGEST_ZONE_NODES = 72
 _PRODUCTION_SKEW = 1.35
 """The fullest worker over the mean, as the production guide gives it."""
 SPEEDS = {
-    "Python asyncio `get`, 50 tasks": ("application", "asyncio get, 50 tasks"),
-    "Cached function, 90% hits, against a bare `GET` and `SET`": ("application", CACHED_MIX),
+    "Python client `get`": ("application", "get"),
+    "Python client `set`": ("application", "set"),
     "Redis protocol `HSET`, pipelines of 16": ("resp", "HSET, depth 16"),
 }
-"""The table and row behind each row of the README. They include the best and the worst ratio of a network call."""
+"""The table and row behind each row of the README. The last has the worst ratio."""
 _FAULTS = {
     "kill": "Host killed",
     "pause": "Host paused",
@@ -132,11 +131,14 @@ def _failures() -> str:
     for fault, title in _FAULTS.items():
         best = [min(_harm(measured[fault][client]) for client in clients) for clients in _CLIENTS.values()]
         rows.append([title, *(_describe_harm(*harm) for harm in best)])
-    most_failed = max(figures_in(measured[fault]["dynacache, redis-py"])["failed"] for fault in _FAULTS)
+    through_sentinel = [figures_in(measured[fault]["dynacache, Sentinel"]) for fault in _FAULTS]
+    most_failed = max(each["failed"] for each in through_sentinel)
+    longest_s = max(each["lost_s"] for each in through_sentinel)
     return (
         f"{markdown(['Fault', *_CLIENTS], rows)}\n\n"
         f"{method}. The dynacache column is for its own Python client. "
-        f"With redis-py, up to {_count(most_failed, 'call')} failed in each of these faults."
+        f"With redis-py's Sentinel client, a fault cost up to {_count(most_failed, 'failed call')} "
+        f"or {longest_s:g} s of waiting."
     )
 
 

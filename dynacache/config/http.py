@@ -40,8 +40,8 @@ class HttpConfig:
     """Time allowed for a client to finish the headers of a request, send a body, or read more of a response."""
 
     idle_timeout_s: float = 75.0
-    """Close a connection after it has been idle this long. ``http.client_timeout_s`` applies instead if only that is
-    set, or if it is shorter and connections run short.
+    """Close a connection after it has been idle this long. ``http.client_timeout_s`` applies instead if it is
+    shorter and connections run short.
     """
 
     def __attrs_post_init__(self) -> None:

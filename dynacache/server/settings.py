@@ -38,8 +38,6 @@ def load_config(
     merged: dict[str, object] = {} if path is None else _of_file(path)
     merged |= options_in(os.environ if environment is None else environment, types)
     merged |= overrides or {}
-    if "http.client_timeout_s" in merged:  # up to release 0.7.0, it was the only limit on idle connections
-        merged.setdefault("http.idle_timeout_s", merged["http.client_timeout_s"])
     sections: dict[str, dict[str, Any]] = {}
     for name, value in merged.items():
         if name not in types:

@@ -5,7 +5,6 @@ from unittest.mock import patch
 
 import pytest
 
-from dynacache.server.settings import load_config
 from tests.server import lockstep
 from tests.server.gateway.exchanges import request
 from tests.server.gateway.services import serve_all_protocols
@@ -53,9 +52,3 @@ def test_a_request_has_ten_seconds_from_its_first_byte(cluster, sent):
 def test_idle_connections_close_sooner_when_connections_run_short(cluster):
     with patch.object(cluster.servers[0].loop.transport.capacity.http, "limit", 2):
         assert closed_after_s(cluster, {0: GET}) == 10
-
-
-def test_a_client_timeout_that_is_set_alone_also_limits_idle_connections():
-    given = {"http.client_timeout_s": "10s"}
-    assert load_config(None, given, {}).http.idle_timeout_s == 10
-    assert load_config(None, given | {"http.idle_timeout_s": "11m"}, {}).http.idle_timeout_s == 660
