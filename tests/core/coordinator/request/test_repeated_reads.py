@@ -13,12 +13,14 @@ from tests.messages import set_message
 KEY = qualify("", b"{k}a")
 READ = [GET, KEY]
 WRITE = [INCREMENT, KEY, 1]
-SIZE = [
-    CALL,
-    qualify("", b"{k}set"),
-    next(number for number, each in OPERATIONS.items() if each.name == "set.size"),
-    [],
-]
+
+
+def call(name, *arguments):
+    number = next(number for number, each in OPERATIONS.items() if each.name == name)
+    return [CALL, qualify("", b"{k}collection"), number, list(arguments)]
+
+
+SIZE = call("set.size")
 
 
 def program(*commands):
@@ -38,7 +40,7 @@ def replies_after(fault, requests, pause_s=1.7):
     if fault == "kill":
         cluster.kill(owners[0])
     cluster.run(pause_s if fault == "pause" else 0.2)
-    return [reply for rid in range(first_rid, cluster.next_rid) for reply in cluster.replies[rid]]
+    return [reply for rid in range(first_rid, cluster.next_rid) for reply in cluster.replies.get(rid, [])]
 
 
 @pytest.mark.parametrize(
@@ -72,5 +74,18 @@ def test_other_programs_count_as_writes(commands):
 
 
 @pytest.mark.parametrize("fault", ["pause", "kill"])
-def test_a_transaction_that_writes_is_not_repeated_once_its_coordinator_is_dead(fault):
-    assert [reply[0] for reply in replies_after(fault, [program("GET {k}a", "INCR {k}a")], pause_s=10)] == [ERROR]
+@pytest.mark.parametrize("commands", [["GET {k}a", "INCR {k}a"], ["EVAL return(redis.call('incr',KEYS[1])) 1 {k}a"]])
+def test_a_program_that_writes_fails_before_its_client_would_send_it_again(fault, commands):
+    assert [reply[0] for reply in replies_after(fault, [program(*commands)], pause_s=2.8)] == [ERROR]
+
+
+def test_a_claim_of_a_field_fails_before_its_client_would_send_it_again():
+    claim = call("hash.set_if_absent", b"field", 0, b"\x01")
+    ((kind, *_, text),) = replies_after("pause", [claim], pause_s=2.8)
+    assert (kind, text) == (ERROR, "the key's coordinator did not answer in time")
+
+
+def test_a_pop_waits_until_its_coordinator_is_dead():
+    pop = call("list.pop_left")
+    assert replies_after("pause", [pop], pause_s=2.8) == []
+    assert [reply[0] for reply in replies_after("pause", [pop], pause_s=10)] == [ERROR]
