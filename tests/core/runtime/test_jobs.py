@@ -61,6 +61,8 @@ def test_an_overdue_job_is_closed_and_its_client_gets_the_error(local):
     pause = Pause(memory_bytes=5, deadline=Deadline(local.now_s + 1, Overloaded, "late"))
     local.node.jobs.start_request(CLIENT, 1, recording(log, pause), use=Use.TRANSACTION)
     local.turn(2)
+    assert log == ["slice"], "after a stall, the node first takes what waits in its sockets"
+    local.turn(0.2)
     assert log == ["slice", "closed"]
     assert local.node.turn.effects.sends[CLIENT] == [(ERROR, 1, Overloaded.code, "late")]
     assert not local.node.workspace.queue[Use.TRANSACTION]
