@@ -2,7 +2,7 @@
 
 import sys
 from pathlib import Path
-from typing import Annotated, Any
+from typing import TYPE_CHECKING, Annotated, Any
 
 import attrs
 from cyclopts import Parameter
@@ -21,13 +21,15 @@ from dynacache.cli.options import (
     parse_version,
 )
 from dynacache.cli.output import EXIT_NOT_FOUND, Result, Table, format_cell, format_value, value_bytes, value_result
-from dynacache.client.results import Fetched
 from dynacache.common.formatting import format_bytes, format_timestamp
 from dynacache.errors import (
     DynacacheError,
     InvalidRequest,
     WrongType,
 )
+
+if TYPE_CHECKING:
+    from dynacache.client.results import Fetched
 
 _Index = Parameter(allow_leading_hyphen=True)
 _ContextOption = Annotated[str | None, Parameter(name="--context")]
@@ -264,11 +266,11 @@ def fetch(context: Context, key: str, *, siblings: Flag = False, level: LevelOpt
     return Result(record, tables=(Table(key, ("field", "value"), tuple(rows)),))
 
 
-def _sibling_records(fetched: Fetched) -> list[dict[str, Any]]:
+def _sibling_records(fetched: "Fetched") -> list[dict[str, Any]]:
     return [{"value": each.value, "last_updated": each.last_updated} for each in fetched.siblings]
 
 
-def _with_siblings(missing: Result, key: str, fetched: Fetched) -> Result:
+def _with_siblings(missing: Result, key: str, fetched: "Fetched") -> Result:
     """Add to a miss its version, and the values behind its delete."""
     version = (fetched.version or b"").hex()
     rows = (*(("sibling", format_value(value)) for value in fetched.values), ("version", version))
