@@ -27,7 +27,7 @@ def program(*commands):
     return [TRANSACT, [KEY], LANGUAGE, ["", 2, [each.encode().split() for each in commands], []]]
 
 
-def replies_after(fault, requests, pause_s=1.7):
+def replies_after(fault, requests, pause_s=1.7, resumed_s=0):
     cluster = FakeCluster(4)
     cluster.run(3)  # for gossip to know every member
     owners = cluster.owners(KEY)
@@ -40,6 +40,9 @@ def replies_after(fault, requests, pause_s=1.7):
     if fault == "kill":
         cluster.kill(owners[0])
     cluster.run(pause_s if fault == "pause" else 0.2)
+    if resumed_s:
+        cluster.paused.clear()
+        cluster.run(resumed_s)
     return [reply for rid in range(first_rid, cluster.next_rid) for reply in cluster.replies.get(rid, [])]
 
 
@@ -89,3 +92,8 @@ def test_a_pop_waits_until_its_coordinator_is_dead():
     pop = call("list.pop_left")
     assert replies_after("pause", [pop], pause_s=2.8) == []
     assert [reply[0] for reply in replies_after("pause", [pop], pause_s=10)] == [ERROR]
+
+
+def test_a_pop_that_a_frozen_coordinator_refuses_as_late_is_not_sent_again():
+    ((kind, *_, text),) = replies_after("pause", [call("list.pop_left")], pause_s=4, resumed_s=1)
+    assert (kind, text) == (ERROR, "the request arrived too late and was not run")
