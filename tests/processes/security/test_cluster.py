@@ -264,7 +264,9 @@ def test_the_authority_is_replaced_under_load(unstarted):
 def test_connections_that_never_authenticate_cannot_lock_clients_out(tmp_path):
     port, http_port = free_ports(2)
     limits = ("network.handshake_limit=4", "http.connection_limit=4", "network.hello_timeout_s=1h")
-    options = [word for limit in (*limits, "http.client_timeout_s=1h") for word in ("--set", limit)]
+    options = [
+        word for limit in (*limits, "http.client_timeout_s=1h", "http.idle_timeout_s=1h") for word in ("--set", limit)
+    ]
     with nodes_in(tmp_path) as nodes, contextlib.ExitStack() as stack:
         process = nodes.start(port, "--founders", "1", "--secret", SECRET, "--http-port", str(http_port), *options)
         until(lambda: process.log("node.serving"), 60, "the node serves")

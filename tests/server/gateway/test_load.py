@@ -94,7 +94,18 @@ def test_a_node_that_is_short_of_files_answers_every_client_and_probe(nodes):
     raise_open_files_limit()
     (port,) = free_ports(1)
     command = ["sh", "-c", 'ulimit -n 256 && exec "$@"', "sh", sys.executable, "-m", "dynacache", "serve"]
-    command += ["--port", str(port), "--founders", "1", "--http-port", "0", "--set", "http.client_timeout_s=1h"]
+    command += [
+        "--port",
+        str(port),
+        "--founders",
+        "1",
+        "--http-port",
+        "0",
+        "--set",
+        "http.client_timeout_s=1h",
+        "--set",
+        "http.idle_timeout_s=1h",
+    ]
     with (log_path := nodes.folder / "node.log").open("wb") as log:
         nodes.started.append(process := Process(port, subprocess.Popen(command, stderr=log, cwd=ROOT), log_path))
     web = Web.of(process)
@@ -111,7 +122,16 @@ def test_a_node_that_is_short_of_files_answers_every_client_and_probe(nodes):
 
 def test_a_small_node_allows_fewer_connections_and_streams(nodes):
     raise_open_files_limit()
-    options = ["--http-port", "0", "--memory", "128MiB", "--set", "http.client_timeout_s=1h"]
+    options = [
+        "--http-port",
+        "0",
+        "--memory",
+        "128MiB",
+        "--set",
+        "http.client_timeout_s=1h",
+        "--set",
+        "http.idle_timeout_s=1h",
+    ]
     process = nodes.start(*free_ports(1), "--founders", "1", *options)
     web = Web.of(process)
     until(lambda: web("GET", "/readyz").status == 200, 60, "the node is ready")
@@ -129,7 +149,9 @@ def test_a_small_node_allows_fewer_connections_and_streams(nodes):
 
 def test_clients_without_a_credential_hold_few_large_heads(nodes):
     raise_open_files_limit()
-    _, web = alone(nodes, "--set", "http.secret=web", "--set", "http.client_timeout_s=1h")
+    _, web = alone(
+        nodes, "--set", "http.secret=web", "--set", "http.client_timeout_s=1h", "--set", "http.idle_timeout_s=1h"
+    )
     unfinished = b"GET / HTTP/1.1\r\nlong: " + b"x" * 9000
     with ExitStack() as stack:
         clients = [stack.enter_context(connect(web, unfinished)) for _ in range(300)]

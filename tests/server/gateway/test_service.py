@@ -142,7 +142,15 @@ def test_a_request_waits_for_a_node_that_is_about_to_start(monkeypatch):
 @pytest.fixture(scope="module")
 def impatient(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Process, Web]]:
     with nodes_in(tmp_path_factory.mktemp("impatient")) as nodes:
-        process, web = alone(nodes, "--set", "http.client_timeout_s=1s", "--set", "http.body_limit_bytes=100k")
+        process, web = alone(
+            nodes,
+            "--set",
+            "http.client_timeout_s=1s",
+            "--set",
+            "http.idle_timeout_s=1s",
+            "--set",
+            "http.body_limit_bytes=100k",
+        )
         yield process, web
         assert (process.log("http.failed"), process.said()) == ([], "")
 
@@ -191,7 +199,15 @@ def test_a_stuck_reader_is_disconnected_and_frees_its_memory(impatient) -> None:
 
 
 def test_a_closed_connection_frees_its_slot(nodes) -> None:
-    _, web = alone(nodes, "--set", "http.connection_limit=12", "--set", "http.client_timeout_s=1h")
+    _, web = alone(
+        nodes,
+        "--set",
+        "http.connection_limit=12",
+        "--set",
+        "http.client_timeout_s=1h",
+        "--set",
+        "http.idle_timeout_s=1h",
+    )
     for _ in range(20):
         connect(web).close()
         connect(web, b"GET /hea").close()
@@ -202,7 +218,12 @@ def test_a_closed_connection_frees_its_slot(nodes) -> None:
 
 
 def test_limits_under_stuck_clients_and_a_clean_stop(nodes) -> None:
-    limits = ("http.connection_limit=12", "network.stop_timeout_s=1s", "http.client_timeout_s=1h")
+    limits = (
+        "http.connection_limit=12",
+        "network.stop_timeout_s=1s",
+        "http.client_timeout_s=1h",
+        "http.idle_timeout_s=1h",
+    )
     process, web = alone(nodes, *(word for limit in limits for word in ("--set", limit)))
     store_large(process)
     with ExitStack() as stack:
