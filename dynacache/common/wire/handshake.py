@@ -46,6 +46,7 @@ CLUSTER_ID_LIMIT_BYTES: Final = 32
 HELLO_LIMIT_BYTES: Final = 4096
 """The largest frame that either side may send during the handshake."""
 _DIFFERENT: Final = "the two sides have different cluster secrets"
+_UPGRADE_THIS_SIDE: Final = "upgrade this side"
 _ERROR_TEXT_LIMIT_CHARACTERS: Final = 500
 _ROLES: Final = frozenset(int(role) for role in Role)
 
@@ -205,7 +206,8 @@ class Initiator:
     def _told(self, message: Message) -> DynacacheError:
         _, code, text = _take(message, ERROR, "ERROR", (int, int, str))
         text = text[:_ERROR_TEXT_LIMIT_CHARACTERS]
-        if code == VersionMismatch.code and "upgrade" not in text:  # only an older release names no remedy
+        is_older = "upgrade" not in text or text.endswith(_UPGRADE_THIS_SIDE)  # the oldest releases name no remedy
+        if code == VersionMismatch.code and is_older:
             text = f"the other node runs a release that is too old; {STEP_THROUGH} (it says: {text})"
         return error_from_code(code, text)
 
@@ -275,7 +277,7 @@ class Acceptor:
             remedy = "upgrade the client" if role == Role.CLIENT else STEP_THROUGH
             raise VersionMismatch(
                 f"this side supports protocol versions {oldest} to {self.version_max}, the other side {low} to {high}; "
-                + (remedy if high < oldest else "upgrade this side")
+                + (remedy if high < oldest else _UPGRADE_THIS_SIDE)
             )
         if nonce == self.nonce:
             raise ProtocolError("the other side opened with this side's nonce")

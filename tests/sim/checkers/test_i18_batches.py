@@ -65,6 +65,16 @@ def test_a_batch_that_is_complete_everywhere_holds() -> None:
     assert texts(story) == []
 
 
+def test_a_later_batch_may_carry_an_older_version_of_its_key() -> None:
+    story = Batches()
+    story.minted("a", b"1")
+    story.minted("b", b"2", KEYS[:1])
+    story.merge("a", "b", KEYS[0])
+    story.brought("b", "c", KEYS[:1])
+    story.asked(b"1")
+    assert texts(story) == []
+
+
 def test_a_part_that_is_missing_at_a_replica_is_seen() -> None:
     story = Batches()
     story.minted("a", b"1")
