@@ -13,9 +13,10 @@ import msgpack
 
 from dynacache.common.versioning import ttl_changes
 from dynacache.common.versioning.kernel import State
+from dynacache.core.coordinator.direct import additions
 from dynacache.core.coordinator.read import replica_reads
 from dynacache.core.coordinator.read.collection_calls import CollectionReader
-from dynacache.core.datatypes import additions, collections
+from dynacache.core.datatypes import collections
 from dynacache.core.repair.hints import store as hints
 from dynacache.core.versioning.collections import merge as collection_merge
 from dynacache.core.versioning.collections import write as collection_write
@@ -245,7 +246,7 @@ def _at_one(original: Callable[..., None]) -> Callable[..., None]:
 GENERAL_WRITES: Final = (
     Patch(collections, "_create", lambda original: lambda *_: None),
     Patch(collections, "_settled", lambda original: lambda *_: None),
-    Patch(additions, "settled", lambda original: lambda *_: None),
+    Patch(additions, "open_settled", lambda original: lambda *_: None),
 )
 """Sends every write through the code that has the bug."""
 

@@ -56,7 +56,11 @@ def _bits_around_an_invalidation() -> Scenario:
 
 def _counted_on() -> Scenario:
     """An owner misses an invalidation of everything, and keeps incrementing its counter."""
-    script = _split(counters=1)
+    script = Script.of(hint_settle_s=1.0, exchange_interval_s=1.0, counters=1, **_KINDS)
+    first, *others = script.owners()
+    script.part(1.5, 6.0, [first])  # its connections stay open, so it takes a while to notice
+    script.hide(1.5, 6.0, 0, [first])
+    script.hide(1.5, 6.0, 1, others)
     script.at(0.5, OperationKind.INCREMENT, level=_ALL, delta=5)
     script.at(1.7, OperationKind.FLUSH, key=b"")
     script.at(2.2, OperationKind.INCREMENT, client=1, level=_ONE, delta=1)  # before it starts a new subtotal
