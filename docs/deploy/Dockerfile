@@ -1,4 +1,4 @@
-# From the project's root: docker build -f docs/deploy/Dockerfile -t dynacache:0.16.0 .
+# From the project's root: docker build -f docs/deploy/Dockerfile -t dynacache:0.17.0 .
 FROM python:3.11-slim AS build
 RUN apt-get update && apt-get install --yes --no-install-recommends gcc libc6-dev
 # Fail instead of falling back to pure Python.

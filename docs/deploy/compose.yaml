@@ -6,7 +6,7 @@
 name: dynacache
 
 x-node: &node
-  image: dynacache:0.16.0
+  image: dynacache:0.17.0
   pull_policy: never
   command: [serve, --founders=3, --seed=nodes, --host=0.0.0.0, --http-port=8080, --memory=85%, --data-dir=/var/lib/dynacache]
   networks:

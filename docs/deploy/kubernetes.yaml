@@ -99,7 +99,7 @@ spec:
           whenUnsatisfiable: ScheduleAnyway
       containers:
         - name: dynacache
-          image: dynacache:0.16.0
+          image: dynacache:0.17.0
           args:
             - serve
             - --founders=3

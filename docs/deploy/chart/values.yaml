@@ -1,5 +1,5 @@
 # The image that the Dockerfile builds, with its registry and tag.
-image: dynacache:0.16.0
+image: dynacache:0.17.0
 imagePullSecrets: []
 
 # Objects are named RELEASE-dynacache, or RELEASE-ALIAS if the chart is a dependency with an alias. The first value
