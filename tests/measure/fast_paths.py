@@ -15,11 +15,12 @@ from unittest.mock import patch
 import pytest
 
 from dynacache.cli.bench.load.resp import encode_command
-from dynacache.common import fast_paths, features
+from dynacache.common import fast_paths
 from dynacache.common.placement.partitions import partition_of_key
 from dynacache.common.versioning.hybrid_clock import timestamp_at
 from dynacache.common.wire.marker_names import FLUSH
 from dynacache.core.admission.reply_sizes import ReplySizes
+from dynacache.core.coordinator.direct import additions
 from dynacache.core.coordinator.dispatch.fast_path import FastPath
 from dynacache.core.coordinator.dispatch.forwarded_updates import ForwardedUpdates
 from dynacache.core.coordinator.dispatch.plain_fills import PlainFills
@@ -162,7 +163,7 @@ def write_cases(cluster, cache, http, redis):
         "successors": (partial(large_hash.set, "field0", VALUE[:40]), [(overwrites, "successor", lambda *_: None)]),
         "first cell": (lambda: cache.increment(next(new_keys), ttl=60), no_first_cell),
         "first writes": (lambda: cache.add(next(new_keys), VALUE), no_updates + only_in_turns),
-        "sealed records": (redis_fields, [(features, "SEALED_RECORDS", frozenset())]),
+        "sealed records": (redis_fields, [(additions, "LIMIT_BYTES", 0)]),
         "direct additions": (redis_increments, no_updates + only_in_turns),
         "addition between turns": (increment, only_in_turns),
         "all, by the switch": (partial(cache.hash("hash").set, "field", VALUE), [(fast_paths, "enabled", False)]),

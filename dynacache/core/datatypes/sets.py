@@ -25,14 +25,14 @@ def remove(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
 
 
 def take(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
-    """Remove a member, unless it has another `version` than a given one. Return how many were removed (version 14)."""
+    """Remove a member, unless it has another `version` than a given one. Return how many were removed."""
     member, expected = arguments
     changes = removed(members, [member]) if expected in (None, _version(members, member)) else []
     return Outcome(len(changes), changes)
 
 
 def version(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
-    """Return bytes that change whenever a member is added (version 14)."""
+    """Return bytes that change whenever a member is added."""
     return Outcome(_version(members, arguments[0]))
 
 

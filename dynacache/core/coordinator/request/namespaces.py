@@ -11,7 +11,6 @@ from typing import Final
 
 import attrs
 
-from dynacache.common import features
 from dynacache.common.namespaces.names import with_factor
 from dynacache.common.namespaces.settings import DEFAULTS, NamespaceSettings
 from dynacache.common.placement.partitions import factor_in, fingerprint, layout_in, partition_of_key
@@ -84,9 +83,6 @@ class RequestParser:
             return
         if namespace.keeps_newest:
             raise LevelNotAvailable(f"context: a last-write-wins namespace {NO_SIBLINGS}")
-        if self.cluster.version not in features.CONTEXT_WRITES:
-            release = features.first_release(features.CONTEXT_WRITES)
-            raise InvalidRequest(f"context: a write with a context needs release {release} on every member")
 
     def with_layout(self, key: bytes, namespace: NamespaceSettings, hops: int) -> bytes:
         """Put the namespace's layout into a key, unless a forwarding peer has done so."""

@@ -16,7 +16,7 @@ def cluster(**zones):
     """The state of a cluster that was founded without the check."""
     founders = [Candidate(name, 1, *address(name), location(zone, name), 1) for name, zone in zones.items()]
     record = BootstrapRecord.of_candidates(founders, 1024, 3)
-    return Known("x", record, record.first_table(founders), 14)
+    return Known("x", record, record.first_table(founders), 15)
 
 
 def joined(known, name, zone):
