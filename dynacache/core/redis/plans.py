@@ -5,6 +5,7 @@ their order on each key. A *script* is a generator that yields Asks and is sent 
 earlier command has been answered, and later commands wait for it. `execution` decides where it runs.
 """
 
+import math
 from collections.abc import Callable, Generator, Sequence
 from typing import Any, Final, Protocol, TypeVar
 
@@ -97,6 +98,8 @@ class Sleep:
     seconds: float
     is_blocking: bool = False
     """The script waits for other clients, and is abandoned if its own disconnects."""
+    after_change_s: float = math.inf
+    """It ends at most this long after `Client.note_change`."""
 
 
 @attrs.define(eq=False)
