@@ -2,14 +2,17 @@
 
 See ``workload.move_races``. The winner's target has the data, and the source has not. If every rival got an answer,
 the data is in no key that only one loser has named. If the source is overwritten meanwhile, each value has its own
-winner. There are no exemptions.
+winner. No move fails because another node stops or is drained. There are no exemptions.
 """
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
+from typing import Final
 
 from ..recording.evidence import Evidence, Violation
 from ..recording.transactions import MoveCall
+
+_PLANNED: Final = ("stop", "drain")
 
 
 def check(evidence: Evidence) -> list[Violation]:
@@ -17,14 +20,17 @@ def check(evidence: Evidence) -> list[Violation]:
     races: dict[int, list[MoveCall]] = {}
     for call in evidence.moves:
         races.setdefault(call.race, []).append(call)
-    return [Violation("I42", calls[0].name.encode(), text) for calls in races.values() for text in _faults(calls)]
+    may_fail = any(fault.kind not in _PLANNED for fault in evidence.faults)
+    return [
+        Violation("I42", calls[0].name.encode(), text) for calls in races.values() for text in _faults(calls, may_fail)
+    ]
 
 
-def _faults(calls: Sequence[MoveCall]) -> Iterator[str]:
+def _faults(calls: Sequence[MoveCall], may_fail: bool) -> Iterator[str]:
     (fill,) = [each for each in calls if each.action == "fill"]
     moves = [each for each in calls if each.action in ("move", "overwrite")]
     audits = [each for each in calls if each.action == "audit"]
-    if failed := [each for each in (fill, *audits) if each.error]:
+    if failed := [each for each in (fill, *audits, *(() if may_fail else moves)) if each.error]:
         yield f"the {failed[0].action} has failed without a fault: {failed[0].error}"
         return
     held = {each.name: each.count for each in audits if each.count}

@@ -36,10 +36,20 @@ _LATE_RIVAL_S: Final = 1.6
 _FIRST_NUMBER: Final = 9_000_000
 
 
+def source_of(index: int) -> str:
+    """Return the key that a race moves from."""
+    return f"race{index}:source"
+
+
+def is_simultaneous(index: int) -> bool:
+    """Return whether all rivals of a race begin at once."""
+    return not _KINDS[index % len(_KINDS)].overwrite
+
+
 def race(index: int, *, fill_s: float, move_s: float, audit_s: float) -> Iterator[Operation]:
     """Yield the operations of one race. Its rivals use the nodes ``n1``, ``n2`` and so on."""
     kind = _KINDS[index % len(_KINDS)]
-    source = f"race{index}:source"
+    source = source_of(index)
     has_one_target = index // len(_KINDS) % 2 == 0 and not kind.overwrite
     targets = [f"race{index}:target{0 if has_one_target else client}" for client in range(CLIENTS)]
     calls = [

@@ -70,8 +70,12 @@ class Soak:
             (Queues("reliable", KEPT, 4, reliable=True), 1, 4),
             (Queues("tasks", COLOCATED, 2, reliable=True), 1, 2),
         ]
+        self.upgraded_plan = [
+            # These begin after the upgrade. Release 0.16.0 can move a job between partitions twice in a restart.
+            (Queues("spread", KEPT, 2, reliable=True, has_hash_tag=False), 2, 6),
+        ]
         self.cluster_plan = [
-            # These begin after the upgrade, with the Python client and redis-py in cluster mode.
+            # These too, with the Python client and redis-py in cluster mode.
             (Values("cart", SLOTS, groups=24, sizes=(10, 1_000), zipf_exponent=0, write_share=0.3), 1, 6),
             (Counters("visits", 8, namespace=SLOTS), 1, 4),
             (Queues("mails", SLOTS, 4, reliable=False), 1, 3),
@@ -83,7 +87,7 @@ class Soak:
 
     @property
     def workloads(self):
-        return [workload for workload, _, _ in (*self.plan, *self.cluster_plan)]
+        return [workload for workload, _, _ in (*self.plan, *self.upgraded_plan, *self.cluster_plan)]
 
     def _watch_users(self):
         if self.load.crashes:
@@ -97,6 +101,7 @@ class Soak:
             self._start_load()
             self._roll(faults.UPGRADE)
             self.cluster.start_counting_sets()  # the share of direct sets is that of this release
+            self._start_users(self.upgraded_plan)
             self._start_cluster_load()
             if seconds >= _SECOND_ROLL_FROM_S:
                 self._roll(faults.RESTART)
@@ -137,12 +142,15 @@ class Soak:
         with dynacache.Client(address, secret=self.cluster.endpoint.secret, timeout=60) as admin:
             admin.namespace(namespace).configure(settings, level="all")
 
-    def _start_load(self):
-        for (workload, users, rate), kind in itertools.product(self.plan, _CLIENTS):
+    def _start_users(self, plan):
+        for (workload, users, rate), kind in itertools.product(plan, _CLIENTS):
             # Only Redis clients take jobs from a reliable queue, for two kinds of client that push.
             takes_jobs = getattr(workload, "reliable", False) and kind is RedisClient
             for _ in range(2 * users if takes_jobs else users):
                 self.load.start(workload, kind, rate)
+
+    def _start_load(self):
+        self._start_users(self.plan)
         for kind, rate in ((PythonClient, 1), (RedisClient, 8), (HttpClient, 8)):
             self.load.start(self.cache, kind, rate, calls_per_connection=1)
         remote = self.cluster.lab.namespace("remote")

@@ -14,10 +14,11 @@ _TAKES = ("pop", "move")
 
 
 class Queues:
-    def __init__(self, name, namespace, count, reliable):
+    def __init__(self, name, namespace, count, reliable, has_hash_tag=True):
         self.name = name
         self.namespace = namespace
-        self._keys = [f"{{{name}:{number}}}:new" for number in range(count)]
+        template = "{{{}:{}}}:new" if has_hash_tag else "{}:{}:new"
+        self._keys = [template.format(name, number) for number in range(count)]
         self.reliable = reliable
         self._serials = itertools.count(1)
 
