@@ -114,6 +114,10 @@ ci-seeds count free_count:
 soak *arguments: build
     {{python}} -m tests.soak {{arguments}}
 
+# Compare an application's ordinary life on the previous release and on this checkout. Needs root and iproute2.
+compare *arguments: build
+    {{python}} -m tests.compare {{arguments}}
+
 # Run machines of real workers through a dead zone and a replaced machine. Needs root, iproute2 and HAProxy.
 scale machines="16" workers="5": build
     {{python}} -m tests.scale {{machines}} {{workers}}

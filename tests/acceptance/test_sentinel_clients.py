@@ -1,6 +1,7 @@
 """Eight unmodified libraries use the nodes as their sentinels, through the faults of `bench --failover`.
 
 The node that fails is their master, and their first sentinel. With `-s`, the tests print what each library saw.
+redis-py and Celery also run with the oldest redis-py that Celery allows.
 """
 
 import contextlib
@@ -78,6 +79,8 @@ def programs(installed, libraries):
         "redis-py": [*python, "redis-py"],
         "django-redis": [*python, "django-redis"],
         "celery": ["env", f"PYTHONPATH={libraries}", *python, "celery"],
+        "oldest-redis-py": ["env", f"PYTHONPATH={installed}/oldest-redis-py", *python, "redis-py"],
+        "oldest-celery": ["env", f"PYTHONPATH={installed}/oldest-redis-py:{libraries}", *python, "celery"],
         "ioredis": ["node", installed / "sentinel.js"],
         "go-redis": [installed / "sentinel"],
         **{name: [*java, name] for name in ("lettuce", "lettuce-master-replica", "jedis", "redisson")},
@@ -164,7 +167,7 @@ def test_libraries_move_on_from_a_node_that_is_paused(programs):
         hosts.send(FAILING, signal.SIGSTOP)
         try:
             # Celery's worker waits for a BRPOP without a timeout. Lettuce keeps a connection on which calls time out.
-            await_success(excused=["celery", "lettuce"])
+            await_success(excused=["celery", "oldest-celery", "lettuce"])
         finally:
             hosts.send(FAILING, signal.SIGCONT)
 

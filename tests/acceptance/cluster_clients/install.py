@@ -10,6 +10,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+from tests.acceptance import oldest_redis_py
+
 _SOURCES = Path(__file__).parent
 _COPY_JARS = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies"
 
@@ -30,6 +32,7 @@ def install(folder):
     _run(folder, "mvn", "--quiet", "--batch-mode", _COPY_JARS, "-DoutputDirectory=jars")
     _run(folder, "javac", "-cp", "jars/*", "Main.java", "Sentinel.java")
     _run(folder, sys.executable, "-m", "pip", "install", "--target", "python", "-r", _SOURCES / "requirements.txt")
+    _run(folder, *oldest_redis_py.install_command(folder / "oldest-redis-py"))
     shutil.copy(_SOURCES / "glide_driver.py", folder / "python")  # a script finds the packages beside it
 
 
