@@ -35,6 +35,12 @@ class Cluster:
     def pids(self):
         return [child.pid for child in self._children.values()]
 
+    def start_all(self):
+        for node in NODES:
+            self.start(node)
+        for node in NODES:
+            self.await_data(node)
+
     def start(self, node):
         options = {
             "name": HOSTS[node],

@@ -133,10 +133,7 @@ def run(source, oldest_redis_py, say):
         enter(lab.namespace("client"))
         record = Record()
         cluster = Cluster(lab, group, source, record)
-        for node in NODES:
-            cluster.start(node)
-        for node in NODES:
-            cluster.await_data(node)
+        cluster.start_all()
         application = Remote(stack, "application", cluster.addresses, source)
         oldest_client = Remote(stack, "sentinel-client", cluster.addresses, oldest_redis_py, source)
         life = Life(cluster, record, application, oldest_client, say)

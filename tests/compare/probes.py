@@ -2,6 +2,7 @@
 
 import itertools
 import time
+import uuid
 from pathlib import Path
 
 from tests.compare.books import KEYS, LONG_LIVED, MEMBERS
@@ -40,7 +41,7 @@ def measure_keys(redis, books, record, pids):
 
     for name, kind in LONG_LIVED.items():
         aged = [f"{name}:{number}" for number in KEYS]
-        new = [f"{name}:new {books.new_name()}" for _ in KEYS]
+        new = [f"{name}:{uuid.uuid4()}" for _ in KEYS]
         rounds = [(cost_us(kind.write, aged), cost_us(kind.write, new)) for _ in range(_ROUNDS)]
         aged_us, new_us = (sorted(costs)[1] for costs in zip(*rounds, strict=True))
         record.add(Kind.CPU_US, name, aged_us)
