@@ -39,10 +39,19 @@ def check(guide, cache):
         key = f"cart:{customer}"
         values = cache.fetch(key, siblings=True, level="all").values
         assert len(values) > 1
-        assert guide["merge"](values) == {"tea", "cake", "milk"}
+        assert cache.get(key, merge=guide["merge"], level="all") == {"tea", "cake", "milk"}
         guide["add_to_cart"](cache, key, "jam")
         assert cache.fetch(key, siblings=True, level="all").values == [{"tea", "cake", "milk", "jam"}]
         assert cache.hash(f"hash:{customer}").get_all(level="all") == {"tea": 1, "cake": 1, "milk": 1, "bag": 3}
+
+
+def test_a_removal_survives_a_concurrent_change_of_another_article(guide):
+    with dynacache.Client("memory://conflicts-guide") as cache:
+        guide["set_quantity"](cache, "dora", "tea", 2)
+        found = cache.fetch("dora", siblings=True)
+        guide["set_quantity"](cache, "dora", "tea", 0)
+        cache.set("dora", found.value | {"milk": [1, 3]}, context=found.version)
+        assert cache.get("dora", merge=guide["latest"]) == {"tea": [2, 0], "milk": [1, 3]}
 
 
 def test_in_the_simulator(guide):

@@ -10,17 +10,15 @@ import attrs
 
 from dynacache.cli.command import Context
 from dynacache.cli.labels import prefix_label
-from dynacache.cli.measuring import Measured, Measurer
+from dynacache.cli.measuring import BATCH_COUNT, Measured, Measurer
 from dynacache.cli.members import Report
-from dynacache.cli.output import Result, Table, format_key, plural
+from dynacache.cli.output import Result, Table, format_key
 from dynacache.cli.prefix_rows import Path, chosen_paths, paths_of
 from dynacache.cli.progress import progress_bar
 from dynacache.common.formatting import format_bytes
-from dynacache.errors import UnavailableError
 
 PREFIXES_LIMIT: Final = 200_000
 """Beyond this many, the smaller half is forgotten. Their keys still count among all others."""
-_BATCH_COUNT: Final = 4_096
 
 
 @attrs.define
@@ -72,7 +70,7 @@ def sizes_of(context: Context, keys: Iterator[bytes], tally: Tally, *, is_whole:
     """Measure the keys of a scan. ``is_whole``: they are all that the namespace has."""
     measurer = Measurer.of(context)
     with progress_bar("measuring", "keys", measurer.expected_count if is_whole else None) as bar:
-        while batch := list(islice(keys, _BATCH_COUNT)):
+        while batch := list(islice(keys, BATCH_COUNT)):
             for measured in measurer.measure(batch):
                 tally.add(measured, measurer.delimiter)
             bar.advance(len(batch))
@@ -81,11 +79,7 @@ def sizes_of(context: Context, keys: Iterator[bytes], tally: Tally, *, is_whole:
         result = Result(record, tables=(_by_prefix(record), _largest(record)))
     else:
         result = Result(record, text="no keys were measured; `dynacache stats` lists the namespaces")
-    if not measurer.unmeasured_count:
-        return result
-    reasons = "; ".join(f"{node}: {reason}" for node, reason in measurer.obstacles.items())
-    error = f"{plural(measurer.unmeasured_count, 'key')} could not be measured ({reasons})"
-    return attrs.evolve(result, error=error, exit_code=UnavailableError.exit_code)
+    return measurer.noting_gaps(result)
 
 
 def _by_prefix(record: Report) -> Table:

@@ -10,7 +10,7 @@ from typing import Any, Final, Generic, NoReturn, TypeVar
 
 import attrs
 
-from dynacache.client.results import Decoder, Reply
+from dynacache.client.results import Decoder, MergeFailed, Reply
 from dynacache.client.routing.health.endpoints import Endpoint
 from dynacache.common.parsing import Address
 from dynacache.common.wire.messages import CALL, DONE, ERROR, GET, GET_HITS, INVALIDATE, SET, WRITE_MANY
@@ -153,6 +153,8 @@ class Call(Generic[ResultT]):
 
 def raise_undecodable(reply: Reply, error: Exception, *, is_write: bool) -> NoReturn:
     """Raise a decoder's error as a ProtocolError for a read, and as an UncertainError for a write."""
+    if isinstance(error, MergeFailed):
+        raise error.error from error.error.__cause__
     if not isinstance(error, ProtocolError):
         kind = UncertainError if is_write else ProtocolError
         raise kind(f"malformed reply of kind {reply[0]!r}: {error}") from error

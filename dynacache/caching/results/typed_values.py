@@ -99,11 +99,11 @@ class ModelReader:
         """Return whether a decoded value is of the type."""
         return value is not _OTHER and self._shape.fits(value)
 
-    def decode_or_refuse(self, flags: int, payload: bytes) -> Any:
+    def decode_or_refuse(self, flags: int, payload: bytes, advice: str = "") -> Any:
         """Return a value of the type. Raises ProtocolError with the payload for any other."""
         value = self._decode(flags, payload)
         if not self.fits(value):
-            error = ProtocolError("the value has other classes or fields than its type= names")
+            error = ProtocolError(f"the value has other classes or fields than its type= names{advice}")
             _, error.payload = decompressed(flags, payload)
             raise error
         return value

@@ -93,7 +93,7 @@ class Loader:
         entry = unpack_entry(item.entry)
         if entry.members or len(entry.values) > 1 or entry.values[0].tags:
             self._refuse(item, "a strong namespace holds no collections, siblings or tags")
-        elif 0 < entry.values[0].expire_ms <= self.now_ms():
+        elif entry.values[0].has_expired(self.now_ms()):
             self._count(item, EXPIRED)
         else:
             return True

@@ -25,6 +25,7 @@ from dynacache.cli.output import (
     plural,
 )
 from dynacache.common.formatting import format_timestamp
+from dynacache.errors import InvalidRequest
 
 _Changes = Annotated[
     tuple[Literal["set", "delete", "expire", "evict"], ...], Parameter(negative=(), show_default=False)
@@ -40,6 +41,7 @@ def scan(
     pattern: str | None = None,
     level: Annotated[Literal["one", "quorum", "all"] | None, LEVEL] = None,
     limit: int = 0,
+    siblings: Flag = False,
     sizes: Flag = False,
     count: int = 20,
 ) -> Result:
@@ -57,6 +59,8 @@ def scan(
         How many replicas to scan; a key found on any of them is listed. Default: one.
     limit
         Stop after this many keys; 0 for no limit.
+    siblings
+        List only keys with concurrent values. Their TTLs are not renewed.
     sizes
         Show the memory by prefix and the largest keys. Below a given prefix, keys are grouped by their next part.
     count
@@ -64,12 +68,20 @@ def scan(
     """
     check_minimum("--count", count, 1)
     check_minimum("--limit", limit, 0)
+    if siblings and sizes:
+        raise InvalidRequest("--siblings: cannot be combined with --sizes")
     if level in ("quorum", "all"):
         warn_of_missing_addresses(context)
     keys = context.client.scan(
         encode_key(prefix), pattern=None if pattern is None else encode_key(pattern), level=level
     )
-    keys = itertools.islice(keys, min(limit, sys.maxsize) or None)
+    most = min(limit, sys.maxsize) or None
+    if siblings:
+        from dynacache.cli.measuring import Measurer
+
+        measurer = Measurer.of(context, needs_siblings=True)
+        return measurer.noting_gaps(_listed(context, itertools.islice(measurer.with_siblings(keys), most), prefix))
+    keys = itertools.islice(keys, most)
     if not sizes:
         return _listed(context, keys, prefix)
     from dynacache.cli.sizes import Tally, sizes_of

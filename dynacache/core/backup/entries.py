@@ -47,6 +47,10 @@ class Value(NamedTuple):
     sliding_ms: int = 0
     tags: Sequence[bytes] = ()
 
+    def has_expired(self, now_ms: int) -> bool:
+        """Return whether its TTL has passed."""
+        return 0 < self.expire_ms <= now_ms
+
 
 class Entry(NamedTuple):
     """The content of one key."""
@@ -55,7 +59,7 @@ class Entry(NamedTuple):
     written: int
     """The hybrid timestamp of the last write."""
     values: Sequence[Value]
-    """The value that a read returns, then its siblings."""
+    """The value that a read returns unless it has expired, then its siblings."""
     members: Sequence[Member] = ()
 
     def packed(self) -> bytes:

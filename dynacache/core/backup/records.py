@@ -56,6 +56,8 @@ from dynacache.core.versioning.collections.record import Collection, encode_coll
 from dynacache.core.versioning.collections.write import initial_tags
 
 _POSITIONS_AT_ONCE: Final = 128
+_GONE: Final = Value(RAW, expire_ms=1)
+"""Stands for the expired or deleted value that hides its siblings from a plain read."""
 _READING: Final = Random(0)
 """Never drawn from."""
 
@@ -78,14 +80,14 @@ def packed_entry_of(record: bytes, now_ms: int, encode: Callable[[object], bytes
 
 
 def entry_of(record: bytes, now_ms: int) -> Entry | None:
-    """Return what a record holds at a time, or None if a read would miss.
+    """Return what a record holds at a time, or None if even a read with siblings would find nothing.
 
     Of concurrent versions with different types, only the type that readers see is kept.
     """
     view = read(record, now_ms)
-    if not view.found:
+    if not view.found and not view.siblings:
         return None
-    value = _value(view.flags, view.attached + view.payload, view.expire_ms)
+    value = _value(view.flags, view.attached + view.payload, view.expire_ms) if view.found else _GONE
     if not view.collection and not view.siblings:
         return Entry(PLAIN, view.time, [value])
     dots = decode(record).dots

@@ -33,10 +33,14 @@ class Absence(NamedTuple):
 
 
 def alive(entry: Entry, now_ms: int, maximum_ttl_ms: int) -> Entry | None:
-    """Return an entry without its expired siblings and within its namespace's maximum TTL; None if it has expired."""
-    if 0 < entry.values[0].expire_ms <= now_ms:
+    """Return an entry without its expired siblings and within its namespace's maximum TTL; None if all have expired.
+
+    An expired first value stays, so that an older sibling does not take its place.
+    """
+    if all(value.has_expired(now_ms) for value in entry.values):
         return None
-    values = [value for value in entry.values if not 0 < value.expire_ms <= now_ms]
+    first, *siblings = entry.values
+    values = [first, *(value for value in siblings if not value.has_expired(now_ms))]
     if maximum_ttl_ms:
         latest_ms = now_ms + maximum_ttl_ms
         values = [

@@ -107,7 +107,7 @@ def increment(
     spared = _first_expired(state, now_ms) if spares_expired else {}
     if spared and any(actor == dot[0] for actor, _ in spared):  # an actor has one cell, and this one's may return
         dot = mint(None, state, None, issuer, time)
-    parts = seen.parts
+    parts = seen.parts if ttl is None or ttl_yields else seen.with_siblings
     if ttl is None:
         expire_ms = _held_expiry(state, seen)
     own_dot = next((cell for cell in seen.cells if cell[0] == dot[0]), None)

@@ -77,6 +77,9 @@ _PLAIN: Final = (
     ("hints_stored_total", "hints_stored", "Hints stored."),
     ("hints_refused_total", "hints_refused", "Hints for which there was no room."),
     ("read_repairs_total", "read_repairs", "Replicas that a read brought up to date."),
+    ("conflict_reads_total", "conflicts_seen", "Reads that found siblings."),
+    ("siblings_created_total", "siblings_created", "Concurrent values added to this node's replicas."),
+    ("siblings_resolved_total", "siblings_resolved", "Concurrent values replaced in this node's replicas."),
     ("anti_entropy_exchanges_total", "exchange_exchanges", "Anti-entropy exchanges."),
     ("anti_entropy_failures_total", "exchange_exchanges_failed", "Anti-entropy exchanges that failed."),
     (

@@ -33,6 +33,9 @@ _CURRENT: Final = {
     "hints_lost": "hints_lost",
     "read_repairs": "read_repairs",
     "repaired_keys": "exchange_records_received",
+    "conflict_reads": "conflicts_seen",
+    "siblings_created": "siblings_created",
+    "siblings_resolved": "siblings_resolved",
 }
 _RATES: Final = {
     "requests_per_s": ("requests",),
@@ -57,7 +60,8 @@ def summarize(window: Window) -> dict[str, Any]:
 
 def combine(summaries: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
     """Add up the figures of any number of nodes, and derive the percentiles and the hit ratio."""
-    sums = {name: sum(summary[name] for summary in summaries) for name in (*_CURRENT, *_RATES)}
+    # A node of the previous release reports fewer figures.
+    sums = {name: sum(summary.get(name, 0) for summary in summaries) for name in (*_CURRENT, *_RATES)}
     latency = merged(summary["latency"] for summary in summaries)
     percentiles = {f"p{percent}": quantile_s(latency, percent / 100) for percent in (50, 95, 99)}
     return {

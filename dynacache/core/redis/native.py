@@ -20,6 +20,7 @@ from dynacache.common.wire.messages import (
     DELETE,
     FLAG_METADATA,
     FLAG_NO_PAYLOAD,
+    FLAG_SIBLINGS,
     GET,
     INCREMENT,
     PAYLOAD_RAW,
@@ -33,10 +34,12 @@ from dynacache.common.wire.metadata import (
     META_CONTEXT,
     META_EXPIRE_MS,
     META_PREVIOUS,
+    META_SIBLINGS,
     META_SIZE_BYTES,
     META_SLIDING_MS,
     META_TAGS,
     META_VIEW_BYTES,
+    attributes_of_siblings,
 )
 from dynacache.common.wire.replies import Batched
 from dynacache.common.wire.rows import unpack
@@ -86,6 +89,8 @@ class Entry:
     """The memory of a collection's sorted views on the node that answered."""
     sliding_ms: int = 0
     """The TTL that each read renews, or 0 if the TTL is fixed."""
+    siblings: Sequence["Entry"] = ()
+    """The other concurrent values, newest first, if they were asked for."""
 
     def string(self) -> bytes | None:
         """Return the value, or None for a missing key. Raises CommandError for a collection."""
@@ -186,7 +191,16 @@ def _entry(reply: Message) -> Entry:
         members=members,
         view_bytes=metadata.get(META_VIEW_BYTES, 0),
         sliding_ms=metadata.get(META_SLIDING_MS, 0),
+        siblings=_siblings(metadata) if META_SIBLINGS in metadata else (),
     )
+
+
+def _siblings(metadata: dict[str, Any]) -> list[Entry]:
+    pairs = zip(metadata[META_SIBLINGS], attributes_of_siblings(metadata), strict=True)
+    return [
+        Entry(True, flags, payload, expire_ms=own.expire_ms, tags=list(own.tags) or None, sliding_ms=own.sliding_ms)
+        for (flags, payload, _), own in pairs
+    ]
 
 
 def only(results: list[T]) -> T:
@@ -303,6 +317,11 @@ def fetch(key: bytes, *, with_value: bool = False, level: int = _DEFAULT_LEVEL) 
     """Read a key of any type as an `Entry`."""
     flags = FLAG_METADATA if with_value else FLAG_METADATA | FLAG_NO_PAYLOAD
     return Ask([[GET, _NO_RID, key, int(level), _DEFAULT_TIMEOUT, flags]], _entry)
+
+
+def fetch_with_siblings(key: bytes) -> Ask:
+    """Read a key of any type as an `Entry`, with all its concurrent values."""
+    return Ask([[GET, _NO_RID, key, _DEFAULT_LEVEL, _DEFAULT_TIMEOUT, FLAG_METADATA | FLAG_SIBLINGS]], _entry)
 
 
 def call(key: bytes, name: str, *arguments: object) -> Ask:

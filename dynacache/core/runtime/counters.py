@@ -52,9 +52,9 @@ class Counters:
     conflicts_seen: int = 0
     """Reads that found concurrent values."""
     siblings_created: int = 0
-    """Merges that left more concurrent values than there had been."""
+    """Concurrent values that writes and merges have added to this node's replicas."""
     siblings_resolved: int = 0
-    """Concurrent values that a write has replaced."""
+    """Concurrent values that they have replaced."""
     clocks_pruned: int = 0
     """Vector clocks from which this node removed old actors."""
     late_versions_discarded: int = 0

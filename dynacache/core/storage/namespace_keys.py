@@ -26,15 +26,16 @@ _LOOKUP_COST: Final = 8
 """Finding the keys at a tree position takes as long as reading this many in a row."""
 
 
-def live_record(engine: Engine, partition: int, key: bytes, now_ms: int) -> bytes | None:
-    """Return a key's record if a read would find a value in it."""
+def live_record(engine: Engine, partition: int, key: bytes, now_ms: int, with_siblings: bool = False) -> bytes | None:
+    """Return a key's record if a read would find a value in it, or ``with_siblings`` one behind a miss."""
     record = engine.peek(partition, key)
     if record is not None:
         record = engine.invalidation.without_invalidated(key, record)
     if record is None:
         return None
     if record[KIND_AT] != VALUE:
-        return record if read(record, now_ms).found else None
+        view = read(record, now_ms)
+        return record if view.found or (with_siblings and view.siblings) else None
     (expire_ms,) = read_expiry(record)
     return None if 0 < expire_ms <= now_ms else record
 

@@ -257,6 +257,19 @@ def test_replicas_that_differ_are_merged(monkeypatch):
     assert restored.hyperloglog("distinct").count() == 40
 
 
+@pytest.mark.parametrize("expires_before_the_backup", [False, True])
+def test_a_sibling_behind_an_expired_value_is_restored(expires_before_the_backup):
+    cache = VirtualClient()
+    absent = cache.fetch("cart", siblings=True).version
+    cache.set("cart", "tea", context=absent, ttl=3600, level="all")
+    cache.set("cart", "milk", context=absent, ttl=3, level="all")
+    cache.fake.run(5 if expires_before_the_backup else 0)
+    restored = later(after_s=10)
+    assert restored.restore(cache.back_up()) == {"restored": 1}
+    restored.fake.run(5)
+    assert (restored.get("cart"), restored.get("cart", merge=list, level="all")) == (None, ["tea"])
+
+
 @pytest.mark.slow
 def test_large_partitions_and_large_records_are_exported_once_without_counting_as_reads():
     cache = VirtualClient(2)

@@ -34,6 +34,10 @@ def register(time: int, expire_ms: int = 0, flags: int = 0) -> Version:
     return Version(REGISTER, flags, time, expire_ms, 0, b"\xa1x")
 
 
+def distinct(time: int) -> Version:
+    return Version(REGISTER, 0, time, 0, 0, bytes([time]))
+
+
 def tombstone(time: int, flags: int = 0) -> Version:
     return Version(TOMBSTONE, flags, time, 0, 0, b"")
 
@@ -106,8 +110,8 @@ def test_a_write_without_context_supersedes_all_that_is_held() -> None:
 
 
 def test_a_write_with_context_supersedes_exactly_what_that_covers() -> None:
-    held = state({(A, 1): register(1), (B, 1): register(2)})
-    written = kernel.write(held, (A, 2), register(4), {B: 1, C: 7})
+    held = state({(A, 1): distinct(1), (B, 1): distinct(2)})
+    written = kernel.write(held, (A, 2), distinct(4), {B: 1, C: 7})
     assert written.context == {A: 2, B: 1, C: 7}
     assert written.dots.keys() == {(A, 1), (A, 2)}
 
@@ -115,12 +119,12 @@ def test_a_write_with_context_supersedes_exactly_what_that_covers() -> None:
 def test_the_sibling_cap_refuses_the_write_and_changes_nothing() -> None:
     held = EMPTY
     for n in range(1, SIBLING_LIMIT + 1):
-        held = kernel.write(held, (A, n), register(n), {})
+        held = kernel.write(held, (A, n), distinct(n), {})
     before = State(dict(held.context), held.cloud, dict(held.dots))
     with pytest.raises(TooManySiblings, match="at most 8"):
-        kernel.write(held, (A, 9), register(9), {})
+        kernel.write(held, (A, 9), distinct(9), {})
     assert held == before
-    assert len(kernel.write(held, (A, 9), register(9), {A: 1}).dots) == SIBLING_LIMIT
+    assert len(kernel.write(held, (A, 9), distinct(9), {A: 1}).dots) == SIBLING_LIMIT
 
 
 def test_merge_may_exceed_the_sibling_cap() -> None:

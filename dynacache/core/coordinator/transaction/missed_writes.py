@@ -87,7 +87,7 @@ def fate_of(unchanged: bytes, tried: bytes, merged: bytes, written_ms: int) -> F
 def content_of(record: bytes, now_ms: int) -> object:
     """Return something that is equal for two records if readers see the same value or members in them."""
     entry = entry_of(record, now_ms)
-    if entry is None:
+    if entry is None or entry.values[0].has_expired(now_ms):
         return None
     return entry.type_code, entry.values[0].payload, [(name, value) for name, value, *_ in entry.members]
 

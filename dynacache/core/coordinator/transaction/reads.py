@@ -2,7 +2,6 @@
 
 from dynacache.common.datatypes.listings import Listing
 from dynacache.common.datatypes.operations import OPERATIONS, TYPE_NAMES
-from dynacache.common.versioning.hybrid_clock import milliseconds
 from dynacache.common.versioning.kernel import SLIDING
 from dynacache.common.wire.messages import (
     CALL,
@@ -15,9 +14,8 @@ from dynacache.common.wire.messages import (
     RESULT,
     VALUE,
 )
-from dynacache.common.wire.metadata import META_SIBLINGS
 from dynacache.core.coordinator.read.ranges import part_reply
-from dynacache.core.coordinator.read.reply import metadata_of, tombstone_reason
+from dynacache.core.coordinator.read.reply import metadata_of, siblings_metadata, tombstone_reason
 from dynacache.core.coordinator.request.parse import Request
 from dynacache.core.coordinator.transaction.operations import Operations
 from dynacache.core.coordinator.transaction.update import Update
@@ -54,13 +52,13 @@ def reply_to(update: Update, operations: Operations, packs: bool) -> Message:
         return RESULT, request.rid, result
     if record is None or view is None:
         return MISS, request.rid, miss_reason(update, operations)
+    if view.siblings:
+        turn.counters.conflicts_seen += 1
     metadata = {}
     if request.flags & FLAG_METADATA:
         metadata = metadata_of(record, view, request.key, turn.now_ms, operations.local.sorted_views)
     if request.flags & FLAG_SIBLINGS:
-        metadata[META_SIBLINGS] = [
-            [each.flags & PAYLOAD_FLAGS, each.payload, milliseconds(each.time)] for each in view.siblings
-        ]
+        metadata |= siblings_metadata(view)
     reply = _value(request, view) if view.found else (MISS, request.rid, miss_reason(update, operations))
     return (*reply, metadata) if metadata else reply
 

@@ -111,7 +111,7 @@ def test_the_sibling_cap_is_an_error_and_changes_nothing() -> None:
     record = siblings(8)
     copy = bytes(bytearray(record))
     with pytest.raises(TooManySiblings):
-        put(record, issuer(1), context=Context({}, b"other"))
+        put(record, issuer(1), payload=b"\x09", context=Context({}, b"other"))
     assert record == copy
     assert put(record, issuer(1), context=context_of(record))[1] == VALUE
 

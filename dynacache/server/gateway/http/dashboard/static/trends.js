@@ -56,6 +56,9 @@ const CARDS = {
       "Hints lost": count(totals.hints_lost),
       "Read repairs": count(totals.read_repairs),
       "Keys synchronized": count(totals.repaired_keys),
+      "Reads that found siblings": count(totals.conflict_reads),
+      "Siblings created": count(totals.siblings_created),
+      "Siblings resolved": count(totals.siblings_resolved),
     }),
   },
 };
