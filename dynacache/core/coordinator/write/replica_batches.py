@@ -2,10 +2,14 @@
 
 A large one is checked and stored in slices, while requests on its keys wait (``key_locks``). A collection may come as
 several records, of which all but the first are deltas. They are merged on a working copy and stored as one.
+
+Other replicated writes of the collection do not wait for the batch. They are stored and acknowledged as usual, and then
+merged into the working copy too. Merges commute, so their order does not matter. The copy replaces the stored record
+only if those writes explain every change of it. Otherwise the two are merged whole, which takes one long turn.
 """
 
 from collections.abc import Callable
-from typing import Any
+from typing import Any, Final
 
 import attrs
 
@@ -28,6 +32,9 @@ Exceptions = list[list[int]] | None
 _Merge = Callable[[list[bytes]], Exceptions]
 """Merges a payload of independent records into the store."""
 
+_CATCH_UP_COUNT: Final = 32
+"""The most writes that one turn merges into a working copy, because they have overtaken its batch."""
+
 
 def is_entry(key: Any, record: Any) -> bool:
     """Return whether a peer has sent a well-formed key and record."""
@@ -39,9 +46,16 @@ class _WorkingCopy:
     """A key that has several records in the batch."""
 
     base: bytes | None
-    """The local record before the batch."""
+    """The local record without the batch."""
     merged: bytes | None
     """The base with the records so far, or None if they are deltas that do not apply to it."""
+
+    def include(self, record: bytes) -> None:
+        """Merge an overtaking write. The base never gets one that the merged record lacks."""
+        merged = _applied(self.merged, record)
+        if merged is not None:
+            self.merged = merged
+            self.base = _applied(self.base, record) or self.base
 
 
 @attrs.define(eq=False)
@@ -54,6 +68,10 @@ class ReplicaBatch:
     records: Records
     _first_index_by_key: dict[bytes, int] = attrs.field(factory=dict)
     _copies: dict[bytes, _WorkingCopy] = attrs.field(factory=dict)
+    _overtaking: list[tuple[bytes, bytes]] = attrs.field(factory=list)
+    """The records of other writes that have been stored meanwhile, and are not yet in the working copies."""
+    _overtaking_room_bytes: int = 0
+    """How much more it notes of overtaking writes. The limit lets it finish however fast they come."""
 
     def take(self, merge: _Merge) -> Job[Exceptions]:
         """Store the batch. A small one never pauses."""
@@ -62,8 +80,20 @@ class ReplicaBatch:
         if len(parts) == 1:
             return run_at_once(self._steps(parts, merge, Pause()))
         size_bytes = sum([REPLICATED_RECORD_COPIES * len(record) + REPLICATED_KEY_BYTES for _, record in self.records])
+        self._overtaking_room_bytes = size_bytes
         with key_locks.storing(key for key, _ in self.records):
             return (yield from self._steps(parts, merge, Pause(memory_bytes=size_bytes, is_urgent=True)))
+
+    def note_stored(self, records: Records) -> None:
+        """Take the checked records of another write, which this replica has just stored."""
+        for key, record in records:
+            if key in self._copies and len(record) <= self._overtaking_room_bytes:
+                self._overtaking_room_bytes -= len(record)
+                self._overtaking.append((key, record))
+
+    def copied_records(self) -> Records:
+        """Return the records that were merged on working copies."""
+        return [(key, record) for key, record in self.records if key in self._copies]
 
     def check(self, records: Records, first_index: int = 0) -> None:
         """Check some of the records, and merge those that continue a key."""
@@ -95,6 +125,7 @@ class ReplicaBatch:
         if exceptions:
             return exceptions
         for part in parts:
+            yield from self._catch_up(pause)
             exceptions += self._store(part, merge)
             if part is not parts[-1]:
                 yield pause
@@ -154,11 +185,22 @@ class ReplicaBatch:
                 yield pause
         return exceptions
 
+    def _catch_up(self, pause: Pause) -> Job[None]:
+        """Merge the overtaking writes into the working copies. It ends in a turn that leaves none."""
+        while self._overtaking:
+            due, *_ = self.local.key_locks.slices(self._overtaking[:_CATCH_UP_COUNT])
+            del self._overtaking[: len(due)]
+            for key, record in due:
+                self._copies[key].include(record)
+            if self._overtaking:
+                yield pause
+
     def _store(self, part: Records, merge: _Merge) -> list[list[int]]:
         local = self.local
         payload: list[bytes] = []
         with local.store.admission.at_once(self.partition, ()):
-            for key, record in part:
+            for key, _ in part:
+                record = self._record(key)
                 copy = self._copies.get(key)
                 if copy is None:
                     payload += key, record
@@ -182,7 +224,8 @@ class ReplicaBatch:
         """Return whether a copy consists only of the batch's records, and nothing here stands in its way."""
         local = self.local
         is_absent = copy.base is None and local.store.peek(self.partition, key) is None
-        return is_absent and not (local.key_locks.queue or local.store.absence.doubts(self.partition, key, record))
+        is_in_use = local.key_locks.is_running(key)
+        return is_absent and not (is_in_use or local.store.absence.doubts(self.partition, key, record))
 
 
 def _applied(held: bytes | None, record: bytes) -> bytes | None:

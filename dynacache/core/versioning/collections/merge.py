@@ -16,6 +16,7 @@ lost a cell, is therefore marked HAD_REMOVALS, and wins against every replica th
 in a ``noeviction`` namespace never gets LOST_MEMBERS: it may be a queue, and a lost job is worse than a repeated one.
 """
 
+from collections.abc import Iterable
 from typing import Final
 
 import attrs
@@ -266,17 +267,17 @@ def _merge_all(first: Collection, second: Collection) -> Pages:
         return uncovered(theirs, first.state)
     if (few := _few_survivors(first, second)) is not None:
         return few
-    aligned = mine.starts == theirs.starts
-    regrouped = {} if aligned else _regrouped(mine, theirs)
+    unmatched = dict(zip(theirs.ranges(), theirs.pages, strict=True))
+    matches = [unmatched.pop(addresses, None) for addresses in mine.ranges()]
+    regrouped = _regrouped(mine, unmatched.values()) if unmatched else {}
     changes: dict[bytes, Cells | None] = {}
-    for index, page in enumerate(mine.pages):
-        if aligned:
-            other = theirs.pages[index]
-            if page[:DIGEST_BYTES] == other[:DIGEST_BYTES]:
-                continue
-            incoming = unpack_page(other)
-        else:
+    for index, (page, other) in enumerate(zip(mine.pages, matches, strict=True)):
+        if other is None:
             incoming = regrouped.get(index, {})
+        elif page[:DIGEST_BYTES] == other[:DIGEST_BYTES]:
+            continue
+        else:
+            incoming = unpack_page(other)
         held = unpack_page(page)
         for member in [*held, *[member for member in incoming if member not in held]]:
             cells = held.get(member)
@@ -303,9 +304,11 @@ def _few_survivors(first: Collection, second: Collection) -> Pages | None:
     return pages_of({name: cells for name, cells in joined.items() if cells is not None})
 
 
-def _regrouped(mine: Pages, theirs: Pages) -> dict[int, dict[bytes, Cells]]:
-    """Group the members of ``theirs`` by the index of the page they would have in ``mine``."""
-    members = dict(theirs.items())
+def _regrouped(mine: Pages, pages: Iterable[bytes]) -> dict[int, dict[bytes, Cells]]:
+    """Group the members of some pages by the index of the page they would have in ``mine``."""
+    members: dict[bytes, Cells] = {}
+    for page in pages:
+        members.update(unpack_page(page))
     return {index: {name: members[name] for name in names} for index, names in mine.grouped(members).items()}
 
 

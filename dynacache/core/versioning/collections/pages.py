@@ -13,7 +13,7 @@ value would be copied on every write. A dictionary would take four times the mem
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from itertools import accumulate
+from itertools import accumulate, pairwise
 from typing import Final
 
 import attrs
@@ -116,6 +116,10 @@ class Pages:
     def page_index(self, member: bytes) -> int:
         """Return the index of the page that covers a member's address."""
         return bisect_right(self.starts, address(member)) - 1 if len(self.starts) > 1 else 0
+
+    def ranges(self) -> Iterator[tuple[bytes, bytes]]:
+        """Yield the start and the end of each page's addresses."""
+        return pairwise((*self.starts, END))
 
     def items(self) -> Iterator[tuple[bytes, Cells]]:
         for page in self.pages:
