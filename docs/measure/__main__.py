@@ -32,6 +32,7 @@ from docs.measure.features import CPU_COLUMN, FEATURES, PLAIN, measure_feature
 from docs.measure.headline import derived_blocks
 from docs.measure.processor import describe_processor
 from docs.measure.redis_protocol import measure_commands
+from docs.measure.sequences import measure_sequences
 from docs.measure.tables import TITLES, compared, markdown, number, quotient, write_block
 from docs.measure.zones import run as zone_run
 from docs.measure.zones.network import zone_network
@@ -268,6 +269,17 @@ def resp(run: Run) -> _Tables:
     yield "resp", _with_release(_with_rounds(compared("Requests per second", measure_commands(options)), options))
 
 
+def sequences(run: Run) -> _Tables:
+    """The CPU time of all servers for the sequences that Redis libraries send.
+
+    Sixteen connections to one node repeat a sequence on 32 keys, most of which were renewed or deleted before. Another
+    client is blocked meanwhile. Redis waits for no replica.
+    """
+    options = run.options(rounds=5, connections=16)
+    table = compared("CPU time, µs", measure_sequences(options))
+    yield "sequences", _with_release(f"{table}\n\nMedians of {plural(options.rounds_wanted, 'round')}.")
+
+
 def capacity(run: Run) -> _Tables:
     """The CPU time of a request, and the nodes that a rate needs.
 
@@ -352,6 +364,7 @@ SECTIONS = {
         hits,
         zones,
         resp,
+        sequences,
         capacity,
         features,
         memory,

@@ -61,7 +61,8 @@ class Lockstep:
             self._pump_compiled()
             return
         for server in self.servers:
-            if events := server.loop.transport.poller.poll(data_loop.EVENT_LIMIT):
+            events = server.loop.transport.poller.poll(data_loop.EVENT_LIMIT)
+            if events or _has_ready_session(server):
                 self.on_nodes(True)
                 server.loop.turn(events)
                 self.on_nodes(False)
@@ -76,7 +77,8 @@ class Lockstep:
                 self.on_nodes(False)
 
     def _is_due(self, server: Server) -> bool:
-        return bool(server.loop.transport.inputs) or self.now.monotonic_s >= server.loop.due_s
+        has_input = bool(server.loop.transport.inputs) or _has_ready_session(server)
+        return has_input or self.now.monotonic_s >= server.loop.due_s
 
     def settle(self) -> None:
         """Deliver what is still under way after the client has its reply."""
@@ -89,6 +91,10 @@ class Lockstep:
     def poller(self):
         """Other threads of the process, such as those that earlier tests have left, must not take turns."""
         return _Poller(self, _real_poll()) if threading.get_ident() == self._thread else _real_poll()
+
+
+def _has_ready_session(server: Server) -> bool:
+    return any(dialect.due_s == 0 for dialect in server.loop.dialects)
 
 
 class _Poller:
