@@ -6,7 +6,7 @@ The reply's cursor belongs to the last partition that the node has reached. All 
 from collections.abc import Sequence
 from typing import Any, Final, NamedTuple
 
-from dynacache.common.wire.cursors import pack_cursor
+from dynacache.common.wire.cursors import pack_cursor, unpack_cursor
 from dynacache.common.wire.positions import SCANNED_COUNTS_AT, SCANNED_CURSOR_AT, SCANNED_KEYS_AT
 from dynacache.errors import ProtocolError
 
@@ -36,6 +36,12 @@ def reached_count(reply: Sequence[Any]) -> int:
 def key_count(reply: Sequence[Any]) -> int:
     """Return how many keys a reply lists or counts."""
     return sum(filter(None, reply[SCANNED_COUNTS_AT])) if has_counts(reply) else len(reply[SCANNED_KEYS_AT])
+
+
+def stops_in(partition: int, cursor: bytes) -> bool:
+    """Return whether the cursor after a partition's page leads to no later partition."""
+    next_partition, _ = unpack_cursor(cursor)
+    return not cursor or next_partition == partition
 
 
 def partition_pages(listed: Sequence[int], reply: Sequence[Any]) -> dict[int, PartitionPage]:

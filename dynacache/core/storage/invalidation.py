@@ -124,6 +124,7 @@ class Invalidation:
 
     def _marker_raised(self, kind: int, namespace: bytes, argument: bytes) -> None:
         self._filter.add(kind, namespace, argument, self._generation + 1)
+        self._store.ghosts.removal_times.newest_marker = self.markers.newest
         self._waiting_patterns += kind == PATTERN and whole_prefix(argument) is None
         if kind == FLUSH or self._waiting_patterns >= _WAITING_PATTERNS_LIMIT:
             self._awaited_generation = self._generation + 1

@@ -360,6 +360,11 @@ class Markers:
         space = self._spaces.get(namespace)
         return 0 if space is None else space.newest_for_key(key, 0)
 
+    def flushed_at(self, prefix: bytes) -> int:
+        """Return the flush marker of a qualified prefix's namespace, or 0."""
+        space = self._spaces.get(_split_namespace(prefix)[0] if prefix[:1] == b"\0" else b"")
+        return 0 if space is None else space.flush
+
     def newest_for_tags(self, key: bytes, tags: tuple[bytes, ...]) -> int:
         """Return the newest marker of some tags in the namespace of a key."""
         namespace = b"" if key[0] else _split_namespace(key)[0]

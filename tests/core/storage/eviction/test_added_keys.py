@@ -8,7 +8,7 @@ from dynacache.common.placement.partitions import key_hash
 from dynacache.common.wire.messages import DELETE
 from dynacache.config import Config
 from dynacache.config.storage import StorageSettings
-from dynacache.core.storage.eviction import claims
+from dynacache.core.storage.eviction import added_keys
 from dynacache.types import Level, WriteCondition
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message
@@ -21,7 +21,7 @@ _numbers = count()
 
 @pytest.fixture
 def cluster(request, monkeypatch):
-    monkeypatch.setattr(claims, "LIMIT_COUNT", PLACES)
+    monkeypatch.setattr(added_keys, "LIMIT_COUNT", PLACES)
     cluster = FakeCluster(getattr(request, "param", 3), config=Config(storage=StorageSettings(limit_bytes=3_000_000)))
     cluster.run(3.0)
     scan(cluster)
@@ -75,7 +75,7 @@ def test_released_locks_give_up_their_places(cluster):
 
 def test_floods_and_large_values_pass_like_a_scan(cluster):
     large, flood = names(b"large", PLACES), names(b"once", 30 * PLACES)
-    add(cluster, large, bytes(claims.CLAIM_LIMIT_BYTES))
+    add(cluster, large, bytes(added_keys.SIZE_LIMIT_BYTES))
     add(cluster, flood)
     scan(cluster)
     assert copies(cluster, large) == 0
