@@ -45,7 +45,7 @@ class Interest(Generic[ItemT]):
         raise NotImplementedError
 
     def losses(self, node: str, *, has_gap: bool) -> list[EventsLost]:
-        """Return the items for a node that was reached late.
+        """Return the items for a node that was reached late, or has died.
 
         With ``has_gap``, it is known to have run without the subscription. Otherwise it may only have restarted.
         """

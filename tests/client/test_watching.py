@@ -254,3 +254,11 @@ def test_a_subscription_that_the_node_has_closed_begins_again_under_a_new_number
     answer(one, SUBSCRIBED, first)
     answer(one, HAPPENED, None, 0, [])
     assert first not in one.next_call().message
+
+
+def test_the_death_of_a_node_is_reported_once_as_a_loss() -> None:
+    one = conversation()
+    answer(one, SUBSCRIBED, 77)
+    assert fail(one, ConnectionLost("closed")) == []
+    one.endpoint.reported(0.0, alive=False, is_slow=False, is_isolated=False, is_dead=True)
+    assert [fail(one, UnavailableError("refused")) for _ in range(2)] == [[EventsLost("n1", None)], []]

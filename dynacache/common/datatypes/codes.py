@@ -41,3 +41,8 @@ ABOVE_MINIMUM: Final = 1
 """Range flag: exclude the minimum."""
 BELOW_MAXIMUM: Final = 2
 """Range flag: exclude the maximum."""
+
+
+def no_value_text(type_code: int) -> str:
+    """Return the text of the ``WrongType`` for a plain read of a collection."""
+    return f"the key holds a {TYPE_NAMES[type_code].replace('_', ' ')}; read it with that type's operations"

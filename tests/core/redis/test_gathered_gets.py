@@ -110,3 +110,11 @@ def test_large_values_are_seldom_asked_for_twice():
         counts.append(len(listener.forwarded(GET_HITS)))
     assert counts[0] == counts[-1] > 0
     assert not any(counts[1:-1])
+
+
+@pytest.mark.parametrize("others", [KEYS, [b"{day}:hash"], []], ids=["gathered", "one partition", "alone"])
+def test_a_bitmap_is_read_as_a_string_and_a_hash_as_nothing(others):
+    listener = Listener({})
+    listener.ask(listener.session, ["HSET", b"{day}:hash", "f", 1], ["HSET", KEYS[0], "f", 1], "SETBIT {day}:1 7 1")
+    expected = encode([b"\x01", *[None] * len(others)], 2)
+    assert listener.ask(listener.session, ["MGET", b"{day}:1", *others]) == expected

@@ -1,7 +1,8 @@
 """Answers a read inside a transaction from its key's working copy."""
 
+from dynacache.common.datatypes.codes import no_value_text
 from dynacache.common.datatypes.listings import Listing
-from dynacache.common.datatypes.operations import OPERATIONS, TYPE_NAMES
+from dynacache.common.datatypes.operations import OPERATIONS
 from dynacache.common.versioning.kernel import SLIDING
 from dynacache.common.wire.messages import (
     CALL,
@@ -92,8 +93,7 @@ def _inspect(request: Request, record: bytes | None, operations: Operations) -> 
 
 def _value(request: Request, view: View) -> Message:
     if view.collection and not request.flags & (FLAG_NO_PAYLOAD | FLAG_METADATA):
-        kind = TYPE_NAMES[view.collection].replace("_", " ")
-        raise WrongType(f"the key holds a {kind}; read it with that type's operations")
+        raise WrongType(no_value_text(view.collection))
     if request.wants_part and not view.collection:
         return part_reply(request, view.flags & PAYLOAD_FLAGS, view.content)
     payload = b"" if request.flags & FLAG_NO_PAYLOAD else view.payload

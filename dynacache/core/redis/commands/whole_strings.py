@@ -4,16 +4,20 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from dynacache.common.datatypes.bit_chunks import CHUNK_BITS, plain_bits, unpack_bits
+from dynacache.common.datatypes.codes import no_value_text
 from dynacache.common.datatypes.operations import BITMAP
+from dynacache.core.events import Message
 from dynacache.core.redis import native
 from dynacache.core.redis.client import Caller
 from dynacache.core.redis.commands.common import string_cost, string_length
 from dynacache.core.redis.native import Entry
-from dynacache.core.redis.plans import Ask, Cost, Script
-from dynacache.core.redis.replies import slices_of
+from dynacache.core.redis.plans import Ask, Cost, Script, each, or_none
+from dynacache.core.redis.replies import CommandError, slices_of
 
 REVERSED_BITS: Final = bytes(int(f"{byte:08b}"[::-1], 2) for byte in range(256))
 """A table that reverses the bits of each byte, because Redis counts them from the most significant."""
+
+_HOLDS_BITMAP: Final = no_value_text(BITMAP)
 
 
 def fetch_string(client: Caller, key: bytes) -> Script[tuple[Entry, bytes | None]]:
@@ -66,3 +70,29 @@ def read(client: Caller, key: bytes) -> Ask:
     ask = native.get(key)
     ask.fallback = read_any_type
     return ask
+
+
+def read_many(client: Caller, keys: Sequence[bytes]) -> Ask:
+    """As `read` for each key, with None for one of another type. Only a bitmap takes a second round."""
+    reads = each([native.get(key) for key in keys])
+
+    def finish(*replies: Message) -> list[bytes | None]:
+        outcomes = reads.finish(*replies)
+        if CommandError not in map(type, outcomes):
+            return list(outcomes)
+        if bitmap := next(filter(_is_bitmap, outcomes), None):
+            raise bitmap
+        return list(map(or_none, outcomes))
+
+    def with_bitmaps() -> Script[list[bytes | None]]:
+        outcomes = yield each([native.get(key) for key in keys])
+        for position, outcome in enumerate(outcomes):
+            if _is_bitmap(outcome):
+                _entry, outcomes[position] = yield from fetch_string(client, keys[position])
+        return list(map(or_none, outcomes))
+
+    return Ask(reads.requests, finish, with_bitmaps, takes_errors=True, is_fallback_rare=True)
+
+
+def _is_bitmap(outcome: object) -> bool:
+    return type(outcome) is CommandError and str(outcome.cause) == _HOLDS_BITMAP

@@ -110,7 +110,7 @@ def _route(request: Request) -> Endpoint:
     if method in methods:
         return methods[method]
     for start, keyed in _KEYED.items():
-        if path.startswith(start):
+        if path.startswith(start) and "GET" not in methods:  # a key that cannot be read there is not written there
             if method in keyed:
                 request.path_key = path[len(start) :].encode()
                 return keyed[method]
