@@ -91,9 +91,9 @@ class Application:
         probes.measure_order(reader, writer, self.books, self.record)
 
 
-def main(role, *addresses):
+def main(host, *addresses):
     logging.disable()
-    if role == "sentinel-client":
+    if host == "sentinels":
         application = Application(addresses, None, [SentinelClient])
     else:
         cache = dynacache.Client([f"{host}:{NATIVE_PORT}" for host in addresses], secret=SECRET)

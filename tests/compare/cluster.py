@@ -13,7 +13,8 @@ from dynacache.cli.harness.processes import StartFailed, dynacache_command, wait
 from tests.compare.addresses import HTTP_PORT, NATIVE_PORT, NODES, REDIS_PORT, SECRET
 from tests.compare.rows import Kind
 
-HOSTS = (*(f"n{node}" for node in NODES), "client")
+HOSTS = (*(f"n{node}" for node in NODES), "client", "sentinels")
+"""A node may treat the hosts of Sentinel clients differently, so these have their own."""
 _PATIENCE_S = 90
 _TROUBLE = re.compile("(error|refus|fail|timeout|drop|stall|denied|evict).*_total|lost")
 _GAUGES = re.compile(r"(memory_used_bytes|tombstones|hints_pending|anti_entropy_positions_in_doubt|alerts)\b")

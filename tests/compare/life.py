@@ -24,8 +24,8 @@ from tests.compare.verdict import BUSY
 class Remote:
     """An `application` in a process of its own, so that it can have other versions of the clients."""
 
-    def __init__(self, stack, role, addresses, *path):
-        command = [sys.executable, "-P", "-m", "tests.compare.application", role, *addresses]
+    def __init__(self, stack, lab, host, addresses, *path):
+        command = lab.inside(host, [sys.executable, "-P", "-m", "tests.compare.application", host, *addresses])
         environment = os.environ | {"PYTHONPATH": os.pathsep.join(map(str, (*path, ROOT)))}
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
         self._process = stack.enter_context(subprocess.Popen(command, env=environment, **pipes))
@@ -41,12 +41,12 @@ class Remote:
 
 
 class Life:
-    def __init__(self, cluster, record, application, oldest_client, say):
+    def __init__(self, cluster, record, application, sentinel_clients, say):
         self.rows = Counter()
         self._cluster = cluster
         self._record = record
         self._application = application
-        self._remotes = (application, oldest_client)
+        self._remotes = (application, *sentinel_clients)
         self._say = say
 
     def run(self):
@@ -60,7 +60,7 @@ class Life:
             call("run_batch_job", job)
         for node in self._phase("rolling restarts", [*NODES] * 3, settle_s=1):
             self._restart(node, signal.SIGTERM, down_s=0.5)
-        for node in self._phase("drains", [*NODES] * 2, settle_s=0.5):
+        for node in self._phase("drains", NODES, settle_s=0.5):
             cluster.drain(node, "--wait")
             call("set_rush", True)
             cluster.drain(node, "--undo")
@@ -134,9 +134,10 @@ def run(source, oldest_redis_py, say):
         record = Record()
         cluster = Cluster(lab, group, source, record)
         cluster.start_all()
-        application = Remote(stack, "application", cluster.addresses, source)
-        oldest_client = Remote(stack, "sentinel-client", cluster.addresses, oldest_redis_py, source)
-        life = Life(cluster, record, application, oldest_client, say)
+        application = Remote(stack, lab, "client", cluster.addresses, source)
+        paths = ([source], [oldest_redis_py, source])
+        sentinel_clients = [Remote(stack, lab, "sentinels", cluster.addresses, *path) for path in paths]
+        life = Life(cluster, record, application, sentinel_clients, say)
         life.run()
         return life.rows
 

@@ -67,9 +67,9 @@ class Record:
         with self._lock:
             self._values[kind, what] = max(self._values[kind, what], round(amount))
 
-    def add_burst(self, kind, what):
-        """Count something once for each thread and disturbance, because its number depends on the timing."""
-        burst = (kind, what, threading.get_ident())
+    def add_burst(self, kind, what, source=None):
+        """Count something once for each thread, source and disturbance, because its number depends on the timing."""
+        burst = (kind, what, source, threading.get_ident())
         self.add(kind, what, burst not in self._bursts)
         self._bursts.add(burst)
 

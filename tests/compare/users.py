@@ -249,7 +249,7 @@ class IdleConnections(User):
                 self.known[number].sendall(f"AUTH {SECRET}\r\n".encode())
             elif _is_closed(self.known[number]):
                 self.known.pop(number).close()
-                self.record.add(Kind.CLOSED, "of idle clients")
+                self.record.add_burst(Kind.CLOSED, "of idle clients", number)
 
 
 def _is_closed(connection):
@@ -263,7 +263,7 @@ class SentinelClient(User):
     pause_s = 0.6
 
     def error_prefix(self):
-        return "Sentinel: " if self.application.cache else f"Sentinel of redis-py {redis.__version__}: "
+        return f"Sentinel of redis-py {redis.__version__}: "
 
     def step(self):
         options = {"password": SECRET, "socket_timeout": 2, "retry": Retry(NoBackoff(), 0)}
@@ -330,7 +330,7 @@ class Carts(User):
 
 USERS = (
     Sessions, LongLivedKeys, RedisLocks, PythonLocks, Producer, ReliableWorker, Mailer, BlockedWorker, SetAdditions,
-    SetMoves, Publisher, ShortConnections, IdleConnections, SentinelClient, PythonClient, CachedFunction, Carts,
+    SetMoves, Publisher, ShortConnections, IdleConnections, PythonClient, CachedFunction, Carts,
     Subscriber,
 )  # fmt: skip
 """The subscriber is last, because it catches up when the others have stopped."""
