@@ -5,11 +5,15 @@ from typing import Any
 from .kinds import KINDS
 from .schedule import Fault
 
+_DAY_S = 86_400
+
 
 def seconds(value_s: float) -> str:
     """Format a duration with about three digits."""
     if 0 < abs(value_s) < 0.9995:
         return f"{value_s * 1000:.3g} ms"
+    if value_s >= 2 * _DAY_S:
+        return f"{round(value_s / _DAY_S, 2):g} days"
     return f"{round(value_s, 2):g} s"
 
 

@@ -76,6 +76,8 @@ class Caller:
             case Kind.GET:
                 stored = client.get(key)
                 call.value = None if stored is None else decode_value(stored)
+            case Kind.SET | Kind.MERGE if call.adds_article:
+                self._add_article(client, call)
             case Kind.SET:
                 tag = self.load.tag_of(key)
                 client.set(key, self._next_value(call), ttl=ttl_s, tags=[tag] if tag else ())
@@ -102,16 +104,16 @@ class Caller:
             case Kind.POP:
                 call.value = client.list(key).pop_left()
                 call.is_declined = call.value is None
-            case Kind.MERGE:
-                self._merge(client, call)
 
-    def _merge(self, client: Client, call: Call) -> None:
+    def _add_article(self, client: Client, call: Call) -> None:
+        is_merge = call.kind is Kind.MERGE
         try:
-            found = client.fetch(call.key, siblings=True)
+            found = client.fetch(call.key, siblings=is_merge)
         except UncertainError as error:
             raise UnavailableError("the read has failed, so nothing was written") from error
-        call.merged = tuple(sorted(map(decode_value, found.values)))
-        client.set(call.key, self._next_value(call), context=found.version, ttl=self.load.ttl_s)
+        visible = [found.value] if found.found else []
+        call.merged = tuple(sorted(map(decode_value, found.values if is_merge else visible)))
+        client.set(call.key, self._next_value(call), context=found.version if is_merge else ..., ttl=self.load.ttl_s)
 
     def _function_of(self, client: Client) -> Callable[[str, str, Call], bytes]:
         def query(key: str, tag: str, call: Call) -> bytes:

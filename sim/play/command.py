@@ -178,8 +178,8 @@ def _check_plot(path: Path) -> None:
 def _check_key(scenario: Scenario, seed: int, key: str) -> None:
     used = {call.key for call in scenario.calls(seed)}
     if key not in {*scenario.keys, *KEYS_AT_REST, *used}:
-        plain = f"{scenario.keys[0]} to {scenario.keys[-1]}"
-        raise InvalidOption(f"--timeline: got {key!r:.80}, expected one of {plain}, or another key of this run")
+        examples = ", ".join(sorted(used, key=lambda each: (len(each), each))[:3] or scenario.keys[:3])
+        raise InvalidOption(f"--timeline: got {key!r:.80}, expected a key of this run, such as {examples}")
 
 
 def _as_written(scenario: Scenario) -> list[Scenario]:

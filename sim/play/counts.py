@@ -13,6 +13,7 @@ from dynacache.core.storage.changes import Repair
 from ..report.replicas import is_visible
 from . import updates
 from .agreement import Agreement
+from .carts import Carts
 from .history import History
 from .jobs import Jobs
 from .load import KEYS_AT_REST, QUEUEING, Call, Kind, Load
@@ -32,6 +33,7 @@ OPTIONAL: Final = {
     "failed_pops": (Kind.POP,),
     "failed_merges": (Kind.MERGE,),
     "resolved_conflicts": (Kind.MERGE,),
+    "unresolved_conflicts": (Kind.MERGE,),
     "lost_jobs": QUEUEING,
     "jobs_taken_twice": (Kind.POP,),
 }
@@ -76,6 +78,7 @@ class Totals(NamedTuple):
     lost_at_rest: int = 0
     lost_increments: int = 0
     lost_members: int = 0
+    lost_additions: int = 0
     adds_with_two_winners: int = 0
     database_loads: int = 0
     locks_with_two_holders: int = 0
@@ -85,6 +88,7 @@ class Totals(NamedTuple):
     lost_to_concurrent: int = 0
     concurrent_versions: int = 0
     resolved_conflicts: int = 0
+    unresolved_conflicts: int = 0
     hints: int = 0
     hints_delivered: int = 0
     hints_dropped: int = 0
@@ -109,6 +113,8 @@ class Figures(NamedTuple):
 
 def is_reported(name: str, load: Load) -> bool:
     """Return whether the results of a load include a count."""
+    if name == "lost_additions":
+        return bool(load.cart_kinds)
     return name not in OPTIONAL or any(kind in load.mix for kind in OPTIONAL[name])
 
 
@@ -136,6 +142,7 @@ class Run:
     second_winners: set[Call]
     second_holders: set[Call]
     jobs: Jobs
+    carts: Carts
 
     @classmethod
     def of(cls, scenario: Scenario, seed: int, history: History) -> "Run":
@@ -162,6 +169,7 @@ class Run:
             second_winners=updates.second_winners(calls, (scenario.load.ttl_s or math.inf) - clock_error_s),
             second_holders=updates.second_holders(calls),
             jobs=Jobs.of(calls, history.remains),
+            carts=Carts.of(calls, versions),
         )
 
     @property
@@ -187,6 +195,7 @@ class Run:
             lost_at_rest=sum(call.key in KEYS_AT_REST for call in self.lost),
             lost_increments=self.lost_increments.total(),
             lost_members=len(self.lost_members),
+            lost_additions=len(self.carts.lost),
             adds_with_two_winners=len({call.key for call in self.second_winners}),
             database_loads=sum(call.has_loaded for call in self.calls),
             locks_with_two_holders=len(self.second_holders),
@@ -196,6 +205,7 @@ class Run:
             lost_to_concurrent=len(self.hidden),
             concurrent_versions=len(self.versions.concurrent),
             resolved_conflicts=sum(call.resolves_conflict for call in self.calls),
+            unresolved_conflicts=len(self.carts.unresolved),
             hints=self.history.hints.stored,
             hints_delivered=self.history.hints.delivered,
             hints_dropped=self.history.hints.dropped,

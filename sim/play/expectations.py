@@ -31,6 +31,10 @@ _LOSSES: Final = ("lost_writes", "lost_increments", "lost_members", "lost_jobs")
 def read_bounds(value: object, load: Load) -> dict[str, Bound]:
     """Return the bounds by name. Raises Mistake."""
     table = values.table(value, "expect", NAMES)
+    if "lost_additions" in table and not load.cart_kinds:
+        raise Mistake(
+            "lost_additions is always 0, because the load has no carts; add merge to the mix", "lost_additions"
+        )
     for name in table:
         for kinds in NEEDS.get(name, ()):
             if load.mix.keys().isdisjoint(kinds):

@@ -3,6 +3,7 @@
 - *No acknowledged write is lost* covers scenarios in which no node evicts, no node loses data, and clocks stay within
   the allowed skew. The last two are covered too if each fault hits fewer replicas than acknowledge a write, and the
   faults are ``RECOVERY_S`` apart. Each pop with an unknown outcome may lose one job.
+- *The carts keep every addition* covers the same scenarios, if they have carts. Plain sets can violate it.
 - *A refused write changes nothing* covers every write whose error is definite.
 - *Reads are fresh before any fault* covers every level. Below ``strict_quorum``, it excludes slow links, and hot keys
   unless reads are local.
@@ -78,7 +79,8 @@ def findings(run: Run) -> list[Finding]:
 
 def checks(run: Run) -> list[Check]:
     """Return those verdicts with their calls."""
-    return [_durability(run), _refusals(run), *_freshness(run), _convergence(run)]
+    carts = [_additions(run)] if run.scenario.load.cart_kinds else []
+    return [_durability(run), *carts, _refusals(run), *_freshness(run), _convergence(run)]
 
 
 def _durability(run: Run) -> Check:
@@ -89,6 +91,23 @@ def _durability(run: Run) -> Check:
     finding = _finding("no acknowledged write is lost", _why_lossy(run.scenario), lost, examined, "write")
     increments = {call for call in writes if run.lost_increments[call.key]}
     return Check(finding, writes, run.lost | increments | run.lost_members | run.jobs.lost)
+
+
+def _additions(run: Run) -> Check:
+    carts = run.carts
+    guarantee = "the carts keep every addition"
+    detail = f"the carts hold {len(carts.additions) - len(carts.lost):,} of {counted(len(carts.additions), 'addition')}"
+    if run.scenario.load.ttl_s:
+        detail += ", or held them until they expired"
+    if not carts.additions:
+        finding = Finding(guarantee, Status.NOT_CHECKED, "no addition to check")
+    elif why_not := _why_lossy(run.scenario):
+        finding = Finding(guarantee, Status.NOT_COVERED, f"{detail}; {why_not}")
+    elif carts.lost and Kind.SET in run.scenario.load.cart_kinds:
+        finding = Finding(guarantee, Status.VIOLATED, f"{detail}, because a plain set replaces what it has not read")
+    else:
+        finding = Finding(guarantee, Status.VIOLATED if carts.lost else Status.HELD, detail)
+    return Check(finding, carts.additions, carts.lost)
 
 
 def _refusals(run: Run) -> Check:

@@ -3,7 +3,8 @@
 Gets, sets, deletes and touches use the keys ``k1``, ``k2`` and so on, each of which has a value before the run begins.
 Counters are named in the same way with ``c``, sets with ``s``, cached results with ``f``, locks with ``l``, and lists
 with ``q``. With ``add``, every client claims ``job1``, then ``job2`` and so on. The keys have the tags ``t1`` to
-``t10`` in turn. A ``merge`` reads ``cart1`` or the like with its siblings, and sets it with that context.
+``t10`` in turn. A ``merge`` reads ``cart1`` or the like with its siblings, and sets it with that context,
+which adds an article. With ``carts``, so does a ``set``, after a plain get.
 
 Without a ``ttl``, a lock has 30 s. Counters and sets get at least a day, so that they can be checked at the end.
 """
@@ -65,7 +66,6 @@ _LETTERS: Final = {
     Kind.LOCK: "l",
     Kind.PUSH: "q",
     Kind.POP: "q",
-    Kind.MERGE: "cart",
 }
 _PLURALS: Final = {
     Kind.ADD_MEMBER: "member additions",
@@ -107,7 +107,8 @@ class Call:
     """It ran the cached function, which stands for a query of the database."""
     hold: Hold | None = None
     merged: tuple[int, ...] = ()
-    """The values that a merge has read."""
+    """The values that it has read of its cart."""
+    adds_article: bool = False
 
     @property
     def is_write(self) -> bool:
@@ -151,6 +152,13 @@ class Load:
     """How long the cached function runs."""
     hold_time_s: float = 0.0
     """How long a client works under a lock."""
+    carts: bool = False
+    """A set gets a cart, adds an article and overwrites the cart."""
+
+    @property
+    def cart_kinds(self) -> list[Kind]:
+        """The kinds of call that add an article to a cart."""
+        return [kind for kind in self.mix if kind is Kind.MERGE or (kind is Kind.SET and self.carts)]
 
     @property
     def longest_work_s(self) -> float:
@@ -169,9 +177,9 @@ class Load:
 
     def tag_of(self, key: str) -> str:
         """Return the tag of one of those keys or of a cached result. It is empty if the load invalidates none."""
-        if Kind.INVALIDATE_TAG not in self.mix:
-            return ""
         client, colon, name = key.rpartition(":")
+        if Kind.INVALIDATE_TAG not in self.mix or name.startswith("cart"):
+            return ""
         return f"{client}{colon}t{(int(name[1:]) - 1) % _TAGS + 1}"
 
     def calls(self, client: str, seed: int, duration_s: float) -> Iterator[Call]:
@@ -182,17 +190,21 @@ class Load:
         stream = Draws(seed).stream("load", client)
         jobs = count(1)
         shares = list(self.mix.items())
+        cart_kinds = self.cart_kinds
         for index in range(int(self.rate * duration_s)):
             at_s = (index + stream.uniform()) / self.rate
             number = stream.integer(1, self.keys)
             kind = stream.weighted(shares)
-            if kind is Kind.ADD:
+            adds_article = kind in cart_kinds
+            if adds_article:
+                key = self._named(client, "cart", number)
+            elif kind is Kind.ADD:
                 key = self._named(client, "job", next(jobs))
             elif kind is Kind.INVALIDATE_TAG:
                 key = self.tag_of(self._named(client, "k", number))
             else:
                 key = self._named(client, _LETTERS[kind], number)
-            yield Call(client, key, kind, at_s)
+            yield Call(client, key, kind, at_s, adds_article=adds_article)
 
     def _named(self, client: str, letters: str, number: int) -> str:
         return f"{letters}{number}" if self.shared else f"{client}:{letters}{number}"

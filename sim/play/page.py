@@ -111,6 +111,7 @@ def _calls_by_count(run: Run) -> dict[str, Collection[Call]]:
         "lost_at_rest": [call for call in run.lost if call.key in KEYS_AT_REST],
         "lost_increments": [call for call in calls if call.is_acknowledged and run.lost_increments[call.key]],
         "lost_members": run.lost_members,
+        "lost_additions": run.carts.lost,
         "adds_with_two_winners": run.second_winners,
         "database_loads": [call for call in calls if call.has_loaded],
         "locks_with_two_holders": run.second_holders,
@@ -119,5 +120,8 @@ def _calls_by_count(run: Run) -> dict[str, Collection[Call]]:
         "jobs_taken_twice": run.jobs.repeated_pops,
         "lost_to_concurrent": run.hidden,
         "resolved_conflicts": [call for call in calls if call.resolves_conflict],
+        "unresolved_conflicts": [
+            call for call in calls if call.key in run.carts.unresolved and call.value in run.carts.final[call.key]
+        ],
         SLOWEST: [call for call in calls if call.end_s - call.begin_s > limit_s],
     }

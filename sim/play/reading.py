@@ -44,6 +44,7 @@ LOAD: Final[Mapping[str, Any]] = {
     "ttl": None,
     "keys": 20,
     "shared": True,
+    "carts": False,
     "value_size": 32,
     "query_time": "50ms",
     "hold_time": "100ms",
@@ -160,6 +161,7 @@ def _load(given: Mapping[str, Any]) -> Load:
         ttl_s=None if given["ttl"] is None else values.duration(given["ttl"], "ttl", 0.01, _TTL_LIMIT_S),
         query_time_s=values.duration(given["query_time"], "query_time", 0.001, _WORK_LIMIT_S),
         hold_time_s=values.duration(given["hold_time"], "hold_time", 0.001, _WORK_LIMIT_S),
+        carts=values.parsed(parse_bool, given["carts"], "carts"),
     )
 
 

@@ -14,9 +14,11 @@ from ..report.labels import Marker, Subject
 from ..report.messages import Message
 from ..report.recording import Recording
 from ..report.timeline import Entry, entries_of, rows_of
+from .carts import articles_text
 from .counts import Run
 from .load import REMOVALS, Call, Kind
 from .scenario import Scenario
+from .versions import Value
 
 _DECLINED: Final = {Kind.ADD: "exists", Kind.TOUCH: "a miss", Kind.LOCK: "taken", Kind.POP: "empty"}
 _SETUP: Final = "(setup)"
@@ -71,14 +73,22 @@ def shown_calls(run: Run) -> dict[Call, ShownCall]:
     for read in run.reads.stale | run.reads.misses:
         missed = _missed_write(run, read, by_key)
         shown[read].why = why_stale(recording, requests[read], [] if missed is None else requests[missed])
-    rivals = (run.hidden | run.second_winners) & shown.keys()
+    siblings = {call for call in run.carts.additions if Value(call.key, call.value) in run.carts.siblings}
+    unexplained = {call for call in siblings if not call.resolves_conflict}
+    rivals = (run.hidden | run.second_winners | unexplained) & shown.keys()
     for key in {call.key for call in rivals}:
         found = list(conflicts(recording, key.encode()))
         for write in rivals.intersection(by_key[key]):
             dots = set(dots_of(recording, requests[write]))
             lost = [each.why for each in found if each.loser in dots]
-            won = [each.why for each in found if each.winner in dots and write in run.second_winners]
+            won = [
+                each.why for each in found if each.winner in dots and (write in run.second_winners or write in siblings)
+            ]
             shown[write].why = next(iter(lost + won), "")
+    for addition, last in run.carts.last_holders().items():
+        earlier = shown[addition].why if addition.resolves_conflict else ""
+        shown[addition].why = f"{earlier} {_why_lost(run, addition, last)}".lstrip()
+        shown[addition].is_lost_addition = True
     return shown
 
 
@@ -113,10 +123,27 @@ def _shown(run: Run, recording: Recording, call: Call, requests: Sequence[Messag
         shown.flaws += [] if flaw is None or flaw in shown.flaws else [flaw]
         shown.marks += [mark] if mark else []
     if call.resolves_conflict:
-        siblings = " and ".join(f"v{number}" for number in call.merged)
         shown.resolves_conflict = True
-        shown.why = f"{call.client} read the siblings {siblings}, so {value} replaces them all."
+        shown.why = _why_merged(run, call)
     return shown
+
+
+def _why_merged(run: Run, merge: Call) -> str:
+    def content(number: int) -> str:
+        return articles_text(run.carts.articles(merge.key, [number]))
+
+    assert merge.value is not None
+    siblings = " and ".join(f"v{number} ({content(number)})" for number in merge.merged)
+    result = f"v{merge.value} ({content(merge.value)})"
+    return (
+        f"{merge.client} read the siblings {siblings}. It merged them, added article {merge.value} and wrote {result}."
+    )
+
+
+def _why_lost(run: Run, addition: Call, last: int) -> str:
+    is_gone = addition in run.lost or Kind.SET not in run.scenario.load.cart_kinds
+    fate = "no replica kept that" if is_gone else "a plain set that had not read it took its place"
+    return f"No final cart has article {addition.value}. The last cart with it was v{last}, and {fate}."
 
 
 def _remarks(run: Run, call: Call) -> Iterator[tuple[Flaw | None, str]]:
@@ -130,11 +157,13 @@ def _remarks(run: Run, call: Call) -> Iterator[tuple[Flaw | None, str]]:
         (Flaw.MISSED, "MISSING", call in run.reads.misses),
         (Flaw.HARMED, "EXPIRED after a renewal", call in run.reads.expired),
         (Flaw.HARMED, "LOST", call in run.lost or call in run.lost_members or call in run.jobs.lost),
+        (Flaw.HARMED, "article LOST", call in run.carts.lost and call not in run.lost),
         (Flaw.HARMED, "SECOND WINNER", call in run.second_winners),
         (Flaw.HARMED, "SECOND HOLDER", call in run.second_holders),
         (Flaw.HARMED, "TAKEN TWICE", call in run.jobs.repeated_pops),
         (None, "loaded", call.has_loaded),
         (Flaw.CONFLICT, "loses to a concurrent write", call in run.hidden),
+        (Flaw.CONFLICT, "becomes a sibling", Value(call.key, call.value) in run.carts.siblings),
         (Flaw.SLOW, "", call.end_s - call.begin_s - work_s > slow_s_of(run.scenario)),
     )
     return ((flaw, mark) for flaw, mark, holds in remarks if holds)
@@ -152,6 +181,12 @@ def _remains_text(run: Run, key: str) -> str:
     remains = run.history.remains
     if key in remains.counters:
         return f"the counter is {remains.counters[key]:,}, with {counted(run.lost_increments[key], 'lost increment')}"
+    if key in run.carts.final:
+        final = run.carts.final[key]
+        siblings = f", in {len(final)} siblings that nobody has merged" if len(final) > 1 else ""
+        lost = sorted(call.value or 0 for call in run.carts.lost if call.key == key)
+        losses = f", and has lost {articles_text(lost)}" if lost else ""
+        return f"the cart has {articles_text(run.carts.articles(key, final))}{siblings}{losses}"
     if key in remains.queues:
         lost = ", ".join(f"v{job}" for job in sorted(push.value or 0 for push in run.jobs.lost if push.key == key))
         return f"the queue has {counted(len(remains.queues[key]), 'job')}" + (f", and has lost {lost}" if lost else "")

@@ -52,10 +52,25 @@ class Versions:
     def lost(self, acknowledged: set[Value]) -> set[Value]:
         """Return the acknowledged values that no owner has, and that no write, invalidation or TTL has removed.
 
-        A write that failed explains a removal only if it has survived.
+        A write that failed explains a removal only if it has survived. So does a merge, which carries on what it read.
         """
         explained = {value for key in self._keys for value in self._explained(key, acknowledged)}
+        for merge in sorted(self._merged, reverse=True):  # it is numbered after the values that it has read
+            if merge in explained:
+                explained.update(Value(merge.key, number) for number in self._merged[merge])
         return acknowledged - explained
+
+    def at_end(self, key: str) -> list[int]:
+        """Return the numbers of the values that the owners of a key hold in the end, beginning with the newest."""
+        held = {dot: version for state in self._agreement.at_end(key) for dot, version in state.dots.items()}
+        dots = sorted(held, key=lambda dot: (held[dot].time, dot), reverse=True)
+        numbers = (value_of(key, held[dot]).number for dot in dots)
+        return list(dict.fromkeys(number for number in numbers if number is not None))
+
+    def ended(self) -> set[Value]:
+        """Return the values that expired or were invalidated."""
+        mints = ((key, self._ledger.mints.get((key.encode(), dot))) for key, dot in self._ended)
+        return {value_of(key, mint.version) for key, mint in mints if mint is not None}
 
     def _note(self, change: Change) -> None:
         key = change.key
@@ -84,8 +99,8 @@ class Versions:
         explained |= {dot for dot in values if (key, dot) in self._ended}
         for dot in reversed(values):  # a successor is created later, so it is decided first
             for successor in ledger.superseders.get((stored_key, dot), ()):
-                if values[dot].number not in self._merged.get(values[successor], [values[dot].number]):
-                    continue  # a merge replaces only what it has read
+                if values[successor] in self._merged:
+                    continue
                 is_overwritten = values[successor] in acknowledged and values[successor] != values[dot]
                 is_deleted = values[successor].number is None
                 if is_overwritten or is_deleted or successor in explained:

@@ -40,6 +40,7 @@ class ShownCall:
     is_unanswered: bool = False
     """It is one request that got no reply, so it is not known when the client gave up."""
     resolves_conflict: bool = False
+    is_lost_addition: bool = False
     flaws: list[Flaw] = attrs.field(factory=list)
     marks: list[str] = attrs.field(factory=list)
     """Words for its flaws, and other remarks."""

@@ -134,6 +134,7 @@ class _Packer:
             "faults": [self._period(each.begin.at_s, each.end.at_s, text=each.text) for each in recording.faults],
             "views": {node: self._views(node) for node in recording.nodes},
             "tallies": {client: self._tally(client) for client in page.clients},
+            "merges": [number for call, number in self._call_numbers.items() if call.resolves_conflict],
             "verdicts": [self._verdict(each) for each in page.verdicts],
             "counts": [self._verdict(each) for each in page.counts],
             "calls": [self._call(each) for each in self._call_numbers],

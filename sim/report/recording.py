@@ -4,17 +4,23 @@ import enum
 import math
 from bisect import bisect_left
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from functools import cached_property
 from typing import Final, NamedTuple, TypeVar
 
 import attrs
 
 from dynacache.common.namespaces.names import split
-from dynacache.common.placement.partitions import partition_of_key
+from dynacache.common.placement.partitions import fingerprint, partition_of_key
 from dynacache.common.versioning.attachments import tags_of
 from dynacache.common.wire import marker_names
+from dynacache.common.wire.messages import SET
+from dynacache.common.wire.metadata import ABSENT_VERSION
 from dynacache.common.wire.patterns import compile_pattern
+from dynacache.common.wire.requests import field_of
+from dynacache.core.versioning.records.context import parse_context
+from dynacache.errors import InvalidContext
 
 from ..recording.evidence import CatalogueEvent, TableEvent
 from ..recording.frames import Cut, Dial, Frame, Moment
@@ -23,8 +29,9 @@ from ..world.gauges import inside_of
 from ..world.wiretap import Wiretap
 from ..world.world import World
 from .labels import Marker, Subject, ValueNamer
-from .messages import Decoder, Message, marker_of
-from .replicas import Replicas
+from .messages import Decoder, Message, Topic, marker_of
+from .replicas import ContextWrite, Replicas
+from .requests import has_context
 
 _Event = TypeVar("_Event")
 _Name = TypeVar("_Name")
@@ -146,8 +153,19 @@ class Recording:
         if subject not in self._replicas:
             key = subject if isinstance(subject, bytes) else b""
             found = (self._events.get(key, ()), self._replaced.get(key, ()), self._hints.get(key, ()))
-            self._replicas[subject] = Replicas.of(*found, self.namer)
+            self._replicas[subject] = Replicas.of(*found, self.namer, list(self._context_writes(key)))
         return self._replicas[subject]
+
+    def _context_writes(self, key: bytes) -> Iterator[ContextWrite]:
+        for message in self.messages.get(key, ()):
+            wire = message.wire
+            arrived = message.frame.arrived
+            is_request = message.topic is Topic.REQUEST and not message.is_answer
+            if arrived is not None and is_request and wire[0] == SET and has_context(wire):
+                token = field_of(wire, "context")
+                with suppress(InvalidContext):
+                    clock = {} if token == ABSENT_VERSION else parse_context(token, fingerprint(key)).clock
+                    yield ContextWrite(arrived, message.frame.target, field_of(wire, "payload"), clock)
 
     def messages_between(self, subject: Subject, begin: Moment, end: Moment) -> Sequence[Message]:
         """Return the messages about a key that were sent from one moment up to another."""

@@ -41,6 +41,15 @@ class Birth(NamedTuple):
     state: State
 
 
+class ContextWrite(NamedTuple):
+    """A set with a context, as it arrived at a node."""
+
+    moment: Moment
+    node: str
+    payload: bytes
+    clock: Mapping[Actor, int]
+
+
 class Change(NamedTuple):
     """A node's replica or hint changed."""
 
@@ -75,7 +84,12 @@ class Replicas:
 
     @classmethod
     def of(
-        cls, events: Sequence[StoreEvent], replaced: Sequence[StoreEvent], hints: Sequence[KeyHint], namer: ValueNamer
+        cls,
+        events: Sequence[StoreEvent],
+        replaced: Sequence[StoreEvent],
+        hints: Sequence[KeyHint],
+        namer: ValueNamer,
+        contexts: Sequence[ContextWrite] = (),
     ) -> "Replicas":
         """Read the recorder's events of one key.
 
@@ -87,7 +101,7 @@ class Replicas:
             state = decode(event.after) if event.after else EMPTY
             for dot, version in state.dots.items():
                 births.setdefault(dot, Birth(_moment_of(event), event.node_id, version, state))
-        wording = _Wording(births, namer)
+        wording = _Wording(births, namer, contexts)
         real = sorted((each for each in (*events, *replaced) if not each.is_supposed), key=_moment_of)
         stored = [wording.change(each) for each in real if is_visible(each)]
         changes = sorted([*stored, *_key_hints(hints, real)], key=lambda change: change.moment)
@@ -194,8 +208,11 @@ class _Wording:
     A record has one clock for all its versions. That of a sibling is the clock of the record that its write made.
     """
 
-    def __init__(self, births: Mapping[Dot, Birth], namer: ValueNamer) -> None:
+    def __init__(self, births: Mapping[Dot, Birth], namer: ValueNamer, contexts: Sequence[ContextWrite]) -> None:
         self._births = births
+        self._contexts: dict[tuple[str, bytes], list[ContextWrite]] = defaultdict(list)
+        for each in contexts:
+            self._contexts[each.node, each.payload].append(each)
         self._namer = namer
         self._names: dict[Actor, str] = {}
         self._actors: Counter[str] = Counter()
@@ -210,8 +227,8 @@ class _Wording:
         state = decode(event.after)
         self._name_actors(state, event.node_id)
         values = values_of(event.after, self._namer)
-        clocks = [self._clock_of(dot, state) for dot in siblings_of(state)] if len(values) > 1 else [state.context]
-        held = ", sibling ".join(f"{value} {self._text(clock)}" for value, clock in zip(values, clocks, strict=True))
+        clocks = self._sibling_clocks(state) if len(values) > 1 else [self._text(state.context)]
+        held = ", sibling ".join(f"{value} {clock}" for value, clock in zip(values, clocks, strict=True))
         return Change(moment, event.node_id, hint_for, values, held, _cause_of(event), state, repair=event.repair)
 
     def _name_actors(self, state: State, node: str) -> None:
@@ -222,17 +239,31 @@ class _Wording:
                 self._names[actor] = node if self._actors[node] == 1 else f"{node}.{self._actors[node]}"
 
     def _text(self, clock: Mapping[Actor, int]) -> str:
-        counts = sorted(f"{self._names[actor]}:{count}" for actor, count in clock.items() if count and actor != FLOOR)
+        named = ((self._names.get(actor), count) for actor, count in clock.items())
+        counts = sorted(f"{name}:{count}" for name, count in named if name and count)
         return f"{{{', '.join(counts)}}}"
 
-    def _clock_of(self, dot: Dot, held: State) -> dict[Actor, int]:
-        """A write has not replaced the versions that it left beside it, although its record's clock covers them."""
-        state = self._births[dot].state if dot in self._births else held
+    def _sibling_clocks(self, state: State) -> list[str]:
+        """A vector clock cannot say that a write has skipped an earlier one of its own actor, but a dot can."""
+        dots = siblings_of(state)
+        seen = {dot: self._seen_by(dot, state) for dot in dots}
+        shares_an_actor = len({actor for actor, _ in dots}) < len(dots)
+        if shares_an_actor:
+            return [f"(dot {self._names[actor]}:{n}, read {self._text(seen[actor, n])})" for actor, n in dots]
+        return [self._text({**seen[actor, n], actor: n}) for actor, n in dots]
+
+    def _seen_by(self, dot: Dot, held: State) -> Mapping[Actor, int]:
+        """Return the context of a write, or else its record's clock without the versions that it left beside it."""
+        birth = self._births.get(dot)
+        if birth is not None:
+            sent = self._contexts.get((birth.node, payload_of(birth.version)), ())
+            if earlier := [each for each in sent if each.moment < birth.moment]:
+                return max(earlier, key=lambda each: each.moment).clock
+        state = held if birth is None else birth.state
         clock = dict(state.context)
         for actor, count in state.dots:
             clock[actor] = min(clock.get(actor, 0), count - 1)
-        own_actor, own_count = dot
-        return clock | {own_actor: own_count}
+        return clock
 
 
 def _cause_of(event: StoreEvent) -> str:

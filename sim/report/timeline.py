@@ -126,7 +126,7 @@ def _traffic(recording: Recording, messages: Sequence[Message], calls: Sequence[
         yield from late
     for call, reply in endings.items():
         text = result_of(recording, call)
-        is_explained_here = call.is_read or call.resolves_conflict
+        is_explained_here = call.is_read or call.resolves_conflict or call.is_lost_addition
         why = call.why if is_explained_here else ""  # a conflict is explained where the versions meet
         if reply is None or reply.frame.arrived is None:
             yield Row(Moment(call.end_s), Kind.RESULT, (call.client,), call.outcome, text, call=call, why=why)

@@ -49,6 +49,7 @@ function faultTracks() {
 
 function clientTracks(client, openCall) {
   const own = calls.filter((call) => call.client === client);
+  const merges = run.merges.map((each) => calls[each]).filter((call) => call.client === client);
   const tally = run.tallies[client];
   const flaws = run.flaws.filter((flaw) => tally[flaw]);
   const summary = `${number(tally.calls)} ${tally.calls === 1 ? "call" : "calls"}`;
@@ -56,6 +57,7 @@ function clientTracks(client, openCall) {
     heading(client.startsWith("client") ? client : `Client ${client}`, flaws.length ? summary : `${summary}, none failed, stale or slow`),
     latencyTrack(own),
     ...flaws.map((flaw) => flawTrack(client, flaw, own.filter((call) => call.flaws.includes(flaw)), openCall)),
+    ...(merges.length ? [markTrack(client, "merge", `${number(merges.length)} merged`, merges, openCall)] : []),
   ];
 }
 
@@ -86,13 +88,16 @@ function latencyTrack(own) {
 }
 
 function flawTrack(client, flaw, flawed, openCall) {
-  const marks = flawed.map((call) => {
+  return markTrack(client, flaw, `${number(run.tallies[client][flaw])} ${FLAW_NAMES[flaw]}`, flawed, openCall);
+}
+
+function markTrack(client, kind, name, marked, openCall) {
+  const marks = marked.map((call) => {
     const style = extent(call.begin, call.begin + Math.max(0, call.took));
-    return button({ class: `mark ${flaw}`, title: callText(call), style }, (event) => openCall(call, event.currentTarget));
+    return button({ class: `mark ${kind}`, title: callText(call), style }, (event) => openCall(call, event.currentTarget));
   });
-  const name = `${number(run.tallies[client][flaw])} ${FLAW_NAMES[flaw]}`;
-  const hint = flaw === "slow" ? `over ${duration(run.slow)}` : name;
-  const label = element("span", { class: `tinted ${flaw}`, title: hint }, name);
+  const hint = kind === "slow" ? `over ${duration(run.slow)}` : name;
+  const label = element("span", { class: `tinted ${kind}`, title: hint }, name);
   const made = track(label, { class: "marks", role: "toolbar", "aria-label": `Client ${client}: ${name}` }, marks);
   rove(made, marks);
   made.addEventListener("pointermove", (event) => raiseNearest(marks, event.clientX));

@@ -72,6 +72,21 @@ def test_a_killed_node_is_shown_down_with_its_alert_until_it_restarts(page, node
     assert [url for url in requests if not url.startswith(f"{web.url}/")] == []
 
 
+def test_conflicts_are_counted_on_the_page_and_in_the_metrics(page, nodes):
+    (node,) = nodes.found(free_ports(1), "--http-port", "0")
+    web = Web.of(node)
+    with Client(f"{HOST}:{node.port}") as cache:
+        absent = cache.fetch("cart", siblings=True).version
+        for count in range(4):
+            cache.set("cart", count, context=absent)
+        cache.get("cart")
+        cache.update("cart", sum)
+    page.driver.get(web.url)
+    page.wait_for("#repair", "Reads that found siblings2", "Siblings created3", "Siblings resolved3")
+    page.driver.get(f"{web.url}/metrics")
+    page.wait_for("body", "conflict_reads_total 2", "siblings_created_total 3", "siblings_resolved_total 3")
+
+
 def test_a_member_that_answers_is_not_shown_down_while_gossip_lags(page, nodes):
     (node,) = nodes.found(free_ports(1), "--http-port", "0")
     web = Web.of(node)

@@ -20,6 +20,16 @@ at = 1
 duration = 5
 partition = [["n1", "n2", "a"], ["n3", "n4", "b"]]
 """
+CARTS = """
+nodes = 4
+duration = 12
+load = { keys = 1, rate = 2, carts = true, mix = { merge = 1 } }
+
+[[fault]]
+at = 1
+duration = 6
+partition = [["n1", "n2", "a"], ["n3", "n4", "b"]]
+"""
 MIX = "mix = { get = 8, set = 4, delete = 1, increment = 2, add = 2, add_member = 2, invalidate_tag = 1, touch = 2 }"
 MIXED = f"duration = 3\n[load]\nkeys = 2\nttl = '300ms'\n{MIX}\n"
 PATTERNS = """

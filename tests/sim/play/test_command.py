@@ -232,7 +232,7 @@ def test_a_long_run_shows_progress_apart_from_its_result(play, monkeypatch):
         ("duration = 60s", "", "line 1"),
         ("", "", "no settings"),
         pytest.param("nodes = " + "[" * 5000, "", "nested too deeply", id="nested"),
-        (CALM, "--timeline cart", "k1 to k3"),
+        (CALM, "--timeline cart", "such as k1, k2, k3"),
         (CALM, "--seeds 0", "1 to 1,000"),
         (CALM, "--seeds 2 --plot my.png", "one run"),
         (CALM, "--seeds 2 --report my.html", "one run"),
@@ -277,5 +277,5 @@ def test_the_shopping_cart_explains_a_conflict_and_then_its_merge(play, capsys):
     code, text, _ = play(capsys.readouterr().out, "--timeline", "cart1")
     conflict, *_, merge = re.findall(r"WHY +(.*)", text)
     assert re.match(r"n\d coordinated v\d+ .* without having v\d+", conflict)
-    assert re.match(r"\w+ read the siblings v\d+ and v\d+", merge)
+    assert re.match(r"\w+ read the siblings v\d+ \(articles .*\) and v\d+ \(articles", merge)
     assert code == 0

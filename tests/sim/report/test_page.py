@@ -13,7 +13,7 @@ from sim.report import page
 from sim.report.causes import UNKNOWN
 from sim.world.network import Network
 from tests.server.gateway.browser import chromium
-from tests.sim.play.scenarios import SPLIT, played
+from tests.sim.play.scenarios import CARTS, SPLIT, played
 from tests.sim.report.runs import AWKWARD, MARKUP, awkward_failure, data_of, html, recorded
 
 IS_SELECTION_IN_VIEW = """
@@ -119,6 +119,19 @@ def test_the_page_in_a_browser(split, awkward, chromium_paths, tmp_path):
             assert browser.driver.execute_script("return document.documentElement.scrollWidth") <= 360
             assert {each.partition("#")[0] for each in browser.requests()} == {url}
             assert browser.console() == []
+
+
+@pytest.mark.slow
+def test_the_page_shows_the_articles_of_a_conflict_and_of_its_merge(chromium_paths, tmp_path):
+    (path := tmp_path / "carts.html").write_text(html_of(played(CARTS, records=True)), encoding="utf-8")
+    with chromium(*chromium_paths) as browser:
+        browser.resize(1400, 1000)
+        browser.driver.get(path.as_uri())
+        assert any(re.search(r"the carts hold (\d+) of \1 additions", each) for each in browser.texts("#verdicts li"))
+        for mark, shown in ((".mark.conflict", ", sibling "), (".mark.merge", "(articles 1-")):
+            browser[mark].send_keys(Keys.ENTER)
+            assert shown in browser.texts("#diagram [aria-selected]")[0]
+        assert browser.console() == []
 
 
 def check_keyboard(browser):
