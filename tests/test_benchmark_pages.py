@@ -67,7 +67,7 @@ def test_the_ratio_divides_the_medians_and_the_range_pairs_the_rounds():
 
 def test_the_first_screen_of_the_readme_quotes_its_table():
     cut_off = read_rows("failures")[-1]
-    (lost,) = re.findall(r"it lost no write, and Redis Sentinel lost (\d+)", read(ROOT / "README.md"))
+    (lost,) = re.findall(r"it lost no write, and Redis Sentinel.*? lost (\d+)", read(ROOT / "README.md"))
     assert f"**{lost} lost writes**" in cut_off["Redis Sentinel"]
     assert "lost" not in cut_off["dynacache"]
 

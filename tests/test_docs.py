@@ -150,14 +150,9 @@ def test_every_checker_states_its_invariant(checker: Path) -> None:
     assert re.match(rf'"""I{int(checker.name[1:3])}\b.+\.', read(checker))
 
 
-def test_every_collection_method_is_listed() -> None:
-    documented: dict[str, set[str]] = {}
-    for redis, ours in table("reference/redis.md", "Python equivalents"):
-        if redis.startswith("**"):
-            section = documented.setdefault(ours, set())
-        else:
-            section.update(names(ours))
-    for handle in (SetOf, Hash, SortedSet, List, Bitmap, HyperLogLog, Counter):
-        maker = "set_of" if handle is SetOf else handle.type_name
-        methods = {name for name, value in vars(handle).items() if callable(value) and not name.startswith("_")}
-        assert methods - documented[f"`cache.{maker}(key)`"] == set()
+def test_every_collection_method_names_its_redis_command() -> None:
+    handles = (SetOf, Hash, SortedSet, List, Bitmap, HyperLogLog, Counter)
+    methods = {f"{each.__name__}.{name}": value for each in handles for name, value in vars(each).items()}
+    public = {name: value for name, value in methods.items() if callable(value) and "._" not in name}
+    unnamed = {name for name, method in public.items() if "Redis: " not in method.__doc__}
+    assert unnamed == {"Bitmap.positions", "Bitmap.difference"}  # Redis 7.0 has none

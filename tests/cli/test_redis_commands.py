@@ -16,7 +16,7 @@ def test_every_equivalent_exists():
 
 
 def test_the_manual_lists_every_redis_command():
-    manual = (
-        (Path(__file__).parents[2] / "docs/reference/redis.md").read_text("utf-8").split("## Python equivalents")[1]
-    )
+    reference = Path(__file__).parents[2] / "docs/reference"
+    manual = (reference / "redis.md").read_text("utf-8").split("## Python equivalents")[1]
+    manual += (reference / "api.md").read_text("utf-8").split("## Collections")[1]
     assert {name.upper() for name in EQUIVALENTS} <= set(re.findall(r"[A-Z]{3,}", manual))

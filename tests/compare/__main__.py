@@ -4,6 +4,8 @@ No fault is expected or excused: the old release sets the standard. Each side ha
 Python client. A run takes about four minutes. If a row is worse, both sides run again, and the row counts if it is
 worse in both new runs than in both old ones. It then needs a line in the changelog, which `accepted.py` quotes.
 
+`rows.py` has the margins for noise. A row that is marked `?` is worse within them.
+
 Exits with 0 if nothing else is worse, 1 if something is, and 2 if this machine cannot run it.
 """
 

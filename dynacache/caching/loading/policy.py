@@ -56,7 +56,7 @@ class LoadOptions(TypedDict, total=False):
     timeout: Duration | None
     """How long to wait for the cache before going on without it; not a TTL. The default is 1.5 seconds.
 
-    From 5 seconds on, ``ttl`` must be given too, if only as None.
+    From one second on, ``ttl`` must be given too, if only as None.
     """
     serializer: Serializer | Literal["json", "pickle"] | None
     """How to store these results, instead of the client's serializer."""

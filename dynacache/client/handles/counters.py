@@ -18,17 +18,23 @@ class Counter(Handle[ModeT]):
     def increment(
         self, by: int = 1, *, ttl: Duration | None = None, ttl_on_create: bool = False, **options: Unpack[Reading]
     ) -> Call[int | float]:
-        """Add to the counter and return its new value. Concurrent increments all count. O(1)."""
+        """Add to the counter and return its new value. Concurrent increments all count. O(1).
+
+        Redis: ``INCR``, ``INCRBY``.
+        """
         return self._executor.requests.increment(self.key, by, ttl=ttl, ttl_on_create=ttl_on_create, **options)
 
     @operation
     def decrement(
         self, by: int = 1, *, ttl: Duration | None = None, ttl_on_create: bool = False, **options: Unpack[Reading]
     ) -> Call[int | float]:
-        """Subtract from the counter and return its new value. Concurrent decrements all count. O(1)."""
+        """Subtract from the counter and return its new value. Concurrent decrements all count. O(1).
+
+        Redis: ``DECR``, ``DECRBY``.
+        """
         return self._executor.requests.increment(self.key, -by, ttl=ttl, ttl_on_create=ttl_on_create, **options)
 
     @operation
     def get(self, **options: Unpack[Reading]) -> Call[Any]:
-        """Return the counter's value. O(1)."""
+        """Return the counter's value. O(1). Redis: ``GET``."""
         return self._executor.requests.get(self.key, 0, **options)
