@@ -184,8 +184,8 @@ def _remains_text(run: Run, key: str) -> str:
     if key in run.carts.final:
         final = run.carts.final[key]
         siblings = f", in {len(final)} siblings that nobody has merged" if len(final) > 1 else ""
-        lost = sorted(call.value or 0 for call in run.carts.lost if call.key == key)
-        losses = f", and has lost {articles_text(lost)}" if lost else ""
+        missing = sorted(call.value or 0 for call in run.carts.lost if call.key == key)
+        losses = f", and has lost {articles_text(missing)}" if missing else ""
         return f"the cart has {articles_text(run.carts.articles(key, final))}{siblings}{losses}"
     if key in remains.queues:
         lost = ", ".join(f"v{job}" for job in sorted(push.value or 0 for push in run.jobs.lost if push.key == key))
