@@ -109,8 +109,10 @@ def _route(request: Request) -> Endpoint:
     methods = _EXACT.get(path, {})
     if method in methods:
         return methods[method]
+    if method == "PUT" and "GET" in methods and path.startswith(tuple(_KEYED)):
+        raise InvalidRequest(f"{path} is a route, so a GET could not read that key; put the key in the query")
     for start, keyed in _KEYED.items():
-        if path.startswith(start) and "GET" not in methods:  # a key that cannot be read there is not written there
+        if path.startswith(start):
             if method in keyed:
                 request.path_key = path[len(start) :].encode()
                 return keyed[method]
