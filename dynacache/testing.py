@@ -1,5 +1,6 @@
 """Controls the in-process nodes of ``memory://`` clients from tests. Real clusters are never affected."""
 
+from dynacache.client.functions import forget_functions
 from dynacache.client.io.memory import registry
 from dynacache.client.options import Duration
 from dynacache.client.settings import memory_name
@@ -14,9 +15,12 @@ _ADVANCE_LIMIT_S = 100 * 365 * 86_400
 def reset(url: str | None = None) -> None:
     """Remove all keys, locks and namespace settings from the node of a URL, or by default from every node.
 
-    Existing clients and cached functions keep working, and their near caches are emptied.
+    Existing clients and cached functions keep working, and their near caches are emptied. A function's name is
+    free for another definition.
     """
-    registry.reset(_name_of(url))
+    name = _name_of(url)
+    registry.reset(name)
+    forget_functions(name)
 
 
 def advance(duration: Duration, url: str | None = None) -> None:

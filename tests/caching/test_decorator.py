@@ -8,10 +8,11 @@ import sys
 import threading
 import typing
 import uuid
+from unittest import mock
 
 import pytest
 
-from dynacache import Client, InvalidRequest, connect
+from dynacache import Client, InvalidRequest, connect, testing
 from sim.cluster import SimulatedCluster
 
 
@@ -67,15 +68,9 @@ class Table:
 @pytest.mark.parametrize(
     ("make", "first", "second"),
     [
-        (capturing, "user", "order"),
-        (capturing, {"table": "user"}, {"table": "order"}),
-        (capturing, Table, int),
-        (capturing, Table("user").read, Table("order").read),
-        (capturing, functools.partial(user, 1), functools.partial(user, 2)),
         (capturing, lambda: 1, lambda: 2),
         (capturing, functools.cache(user), functools.cache(order)),
         (logged, user, order),
-        (logged, capturing("user"), capturing("order")),
         (lambda factor: scaled(factor, user), 2, 3),
     ],
 )
@@ -88,22 +83,56 @@ def test_a_different_function_of_the_same_name_is_refused(cache, make, first, se
     cache.namespace("another").cached(make(second))
 
 
+@pytest.mark.parametrize(
+    ("first", "second"),
+    [
+        ("user", "order"),
+        ({"table": "user"}, {"table": "order"}),
+        (Table, int),
+        (Table("user").read, Table("order").read),
+        (functools.partial(user, 1), functools.partial(user, 2)),
+        (capturing("user"), capturing("order")),
+    ],
+)
+def test_functions_of_the_same_name_with_other_data_have_their_own_results(cache, first, second):
+    def showing(value):
+        def show(number):
+            return repr(value)
+
+        return show
+
+    plain = [showing(first), showing(second)]
+    functions = [cache.cached(each) for each in plain]
+    assert [each(7) for each in functions * 2] == [each(7) for each in plain * 2]
+    assert [each.statistics().hits for each in functions] == [1, 1]
+
+
+def test_a_reset_frees_the_names_of_its_own_node():
+    with Client("memory://reset") as cache, Client("memory://kept") as other:
+        cache.cached(logged(user))
+        other.cached(logged(user))
+        testing.reset("memory://reset")
+        assert cache.cached(logged(order))(7) == -7
+        with pytest.raises(InvalidRequest, match="also named"):
+            other.cached(logged(order))
+
+
 def test_open_clients_of_one_cluster_see_each_others_functions():
     one, two = "127.0.0.1:1", "127.0.0.1:2"  # decorating does not connect
     with Client([one, two], lazy=True) as first, Client("127.0.0.1:3", lazy=True) as elsewhere:
-        first.cached(capturing("user"))
-        elsewhere.cached(capturing("order"))
+        first.cached(logged(user))
+        elsewhere.cached(logged(order))
         second = connect(two, lazy=True)
-        with pytest.raises(InvalidRequest, match="differs in captured"):
-            second.cached(capturing("order"))
-    second.cached(capturing("order"))
+        with pytest.raises(InvalidRequest, match="differs in function"):
+            second.cached(logged(order))
+    second.cached(logged(order))
     asyncio.run(second.aclose())
     with Client(two, lazy=True) as third:
-        third.cached(capturing("user"))
+        third.cached(logged(user))
 
 
 def test_an_application_factory_can_run_again(cache):
-    shared = []
+    loaded = mock.Mock()
 
     def create_app(default):
         connection, calls, own = threading.Lock(), 0, []
@@ -114,13 +143,13 @@ def test_an_application_factory_can_run_again(cache):
             with connection:
                 calls += 1
                 own.append(number)
-                shared.append(number)
+                loaded(number)
             return number
 
         return read
 
     assert [create_app(default)() for default in (1, 1, 2)] == [1, 1, 2]
-    assert shared == [1, 2]
+    assert loaded.call_args_list == [mock.call(1), mock.call(2)]
 
 
 def test_a_module_can_be_reloaded_but_not_define_a_name_twice(cache, tmp_path, monkeypatch):

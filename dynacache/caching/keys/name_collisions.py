@@ -2,24 +2,23 @@
 
 A factory, or a decorator without ``functools.wraps``, makes many functions of one name. What tells them apart cannot go
 into the key: a factory that runs once may capture values that differ between processes, whose keys must agree. Nor can
-they be numbered, because processes may create them in any order. So a second function is compared with the first, by
-its code and by the data that it has captured. Other objects, such as connections, and functions in other processes
-cannot be compared. `captures` deals with both.
+they be numbered, because processes may create them in any order. `captures` keeps their results apart by the data that they
+have captured. A second function is compared with the first in what that leaves out: its code, and what its decorators
+hold. Functions in other processes cannot be compared.
 """
 
 import enum
-import functools
 import hashlib
 import inspect
 import weakref
 from collections.abc import Collection, Iterable, Iterator
-from types import BuiltinFunctionType, FunctionType, MethodType, ModuleType
-from typing import Any, Final
+from types import FunctionType
+from typing import Any
 
 import attrs
 
 from dynacache.caching.bytecode import contents_of
-from dynacache.caching.keys.captures import DEPTH_LIMIT, Captures, capturable_names, captured, digest_of, is_lazy_proxy
+from dynacache.caching.keys.closures import DEPTH_LIMIT, Role, capturable_names, captured, digest_of, parts_of
 from dynacache.caching.keys.descriptions import PLAIN, SCRIPT_MODULES, name_of
 from dynacache.client.functions import Functions
 from dynacache.errors import InvalidRequest
@@ -48,8 +47,8 @@ class _Snapshot:
         return None
 
 
-def claim(functions: Functions, namespace: str, function: Any, ignored: Collection[str]) -> "Namesakes":
-    """Note a function, and return what it shares with its equals. Raises InvalidRequest if another has its keys.
+def claim(functions: Functions, namespace: str, function: Any, ignored: Collection[str]) -> "ClassNames":
+    """Note a function, and return the classes of its namesakes. Raises InvalidRequest if another has its keys.
 
     A definition in a reloaded module, in a later cell of a notebook or at the prompt replaces the earlier one.
     Functions with another `script_digest` keep their results apart, so they may share keys.
@@ -59,11 +58,9 @@ def claim(functions: Functions, namespace: str, function: Any, ignored: Collecti
         inner = inner.__wrapped__
     file = getattr(getattr(inner, "__code__", None), "co_filename", "")
     module = getattr(inner, "__globals__", {}).get("__spec__")
-    traits = [("ignore=", sorted(ignored), None), *_traits(function, "", inner, 0)]
-    ignored_variables = set(ignored).intersection(capturable_names(function))
-    traits = [trait for trait in traits if ignored_variables.isdisjoint(trait[0].split("."))]
+    traits = _traits(function, ignored)
     name = namespace, name_of(function), file, script_digest(function, ignored)
-    earlier = [each.known[name] for each in _sharing_keys(functions) if name in each.known and file != "<stdin>"]
+    earlier = [each.known[name] for each in functions.sharing_keys() if name in each.known and file != "<stdin>"]
     earlier = [each for each in earlier if each[1] is module]
     for snapshot, _, _ in earlier:
         if path := snapshot.difference(traits):
@@ -72,20 +69,17 @@ def claim(functions: Functions, namespace: str, function: Any, ignored: Collecti
                 "each other's results; give each its own name or key= template, and use functools.wraps in "
                 "decorators"
             )
-    functions.known[name] = entry = earlier[0] if earlier else (_Snapshot.of(traits), module, Namesakes())
-    namesakes: Namesakes = entry[2]
-    return namesakes
+    functions.known[name] = entry = earlier[0] if earlier else (_Snapshot.of(traits), module, ClassNames())
+    classes: ClassNames = entry[2]
+    return classes
 
 
-def _sharing_keys(functions: Functions) -> list[Functions]:
-    """Return a client's functions, and those of the open clients that have an address in common with it."""
-    _in_use[functions] = None
-    others = [each for alive in _in_use.keyrefs() if (each := alive()) and each is not functions]
-    return [functions, *(each for each in others if each.addresses & functions.addresses)]
-
-
-_in_use: Final["weakref.WeakKeyDictionary[Functions, None]"] = weakref.WeakKeyDictionary()
-"""Not a WeakSet, which cannot be copied while another thread adds to it."""
+def _traits(function: Any, ignored: Collection[str]) -> list[_Trait]:
+    """Return what to compare of a function. A variable that it ignores is also ignored in its decorators."""
+    variables = set(ignored).intersection(capturable_names(function))
+    parts = [part for part in parts_of(function, ignored) if part.role is Role.COMPARED]
+    traits = [(".".join(part.path), part.value, part.holder) for part in parts if variables.isdisjoint(part.path)]
+    return [("ignore=", sorted(ignored), None), *traits]
 
 
 def script_digest(function: Any, ignored: Iterable[str]) -> bytes:
@@ -105,31 +99,6 @@ def _script_code(function: Any, depth: int) -> Iterator[object]:
             for _, value, _ in captured(each):
                 if type(value) is FunctionType and value.__module__ in SCRIPT_MODULES and value is not inner:
                     yield from _script_code(value, depth + 1)
-
-
-def _traits(value: Any, path: str, keyed: object, depth: int, holder: object = None) -> Iterator[_Trait]:
-    """Yield the code and data that a value holds. The defaults of the function ``keyed`` are part of its keys."""
-    kind = type(value)
-    parts: list[_Trait]
-    if kind is FunctionType:
-        yield f"the code of {path}" if path else "its code", (name_of(value), *contents_of(value.__code__)), None
-        parts = [] if value is keyed else [("defaults", (value.__defaults__, value.__kwdefaults__), None)]
-        parts += captured(value)
-    elif kind in (MethodType, BuiltinFunctionType):
-        parts = [("name", value.__qualname__, None), ("self", value.__self__, None)]
-    elif issubclass(kind, functools.partial):
-        parts = [(name, getattr(value, name), None) for name in ("func", "args", "keywords")]
-    elif kind is tuple and not PLAIN.issuperset(map(type, value)):
-        parts = [(str(index), each, holder) for index, each in enumerate(value)]
-    elif is_lazy_proxy(kind):
-        return
-    elif callable(value) and "__wrapped__" in getattr(value, "__dict__", ()):
-        parts = [("wrapped", value.__wrapped__, None)]
-    else:
-        yield path or "its attributes", value.__name__ if kind is ModuleType else value, holder
-        return
-    for name, part, cell in parts if depth < DEPTH_LIMIT else ():
-        yield from _traits(part, f"{path}.{name}".lstrip("."), keyed, depth + 1, cell)
 
 
 @attrs.define(eq=False)
@@ -156,11 +125,3 @@ class ClassNames:
             if issubclass(kind, enum.Enum | str | int):
                 self.scalars[name_of(kind)] = kind
             self._accepted.add(kind)
-
-
-@attrs.frozen
-class Namesakes:
-    """What the functions of one name have in common, if a factory has made several."""
-
-    classes: ClassNames = attrs.field(factory=ClassNames)
-    captures: Captures = attrs.field(factory=Captures)

@@ -178,7 +178,7 @@ def test_a_subclass_behind_an_ignored_self_has_its_own_results_and_shares_invali
     rows = {}
 
     class Users:
-        @cache.cached(ignore="self")
+        @cache.cached(ignore=["self", "rows"])
         def count(self, day=1):
             return rows[type(self)]
 
