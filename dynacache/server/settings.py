@@ -9,6 +9,7 @@ Errors never show the value of an unknown option, because it may be a misplaced 
 
 import contextlib
 import difflib
+import operator
 import os
 import typing
 from collections.abc import Mapping
@@ -22,7 +23,7 @@ from dynacache.common.text_files import read_toml
 from dynacache.config import Config
 from dynacache.errors import InvalidOption
 from dynacache.server.memory_limits import parse_memory
-from dynacache.server.variables import options_in
+from dynacache.server.variables import options_in, refuse_misnamed
 
 _PARSERS: Final = {"_bytes": parse_size, "bytes_per_s": parse_size, "_ms": parse_duration_ms, "_s": parse_duration}
 _TYPE_NAMES: Final = {int: "a whole number", float: "a number", str: "a string"}
@@ -36,7 +37,8 @@ def load_config(
     """Merge all sources. ``environment`` defaults to the process's. Raises InvalidOption."""
     types = option_types()
     merged: dict[str, object] = {} if path is None else _of_file(path)
-    merged |= options_in(os.environ if environment is None else environment, types)
+    environment = os.environ if environment is None else environment
+    merged |= options_in(environment, types)
     merged |= overrides or {}
     sections: dict[str, dict[str, Any]] = {}
     for name, value in merged.items():
@@ -45,7 +47,10 @@ def load_config(
         section, _, option = name.partition(".")
         sections.setdefault(section, {})[option] = _converted(name, types[name], value)
     classes = _section_types()
-    return Config(**{name: classes[name](**options) for name, options in sections.items()})
+    config = Config(**{name: classes[name](**options) for name, options in sections.items()})
+    values = {name: operator.attrgetter(name)(config) for name in types}
+    refuse_misnamed(environment, values, merged, has_file=path is not None)
+    return config
 
 
 def option_types() -> dict[str, Any]:

@@ -11,7 +11,7 @@ pytestmark = pytest.mark.processes
 
 @pytest.mark.parametrize("workers", [(), ("--workers", "1")])
 def test_sighup_reloads_the_files_and_warnings_come_once(nodes, tmp_path, monkeypatch, workers):
-    monkeypatch.setenv("DYNACACHE_DATA_DIR", str(tmp_path / "data"))
+    monkeypatch.setenv("DYNACACHE_DATADIR", str(tmp_path / "data"))
     (tmp_path / "secret").write_text("hush\n")
     (tmp_path / "tokens").touch()
     files = ("--secret-file", str(tmp_path / "secret"), "--tokens-file", str(tmp_path / "tokens"))
@@ -24,7 +24,7 @@ def test_sighup_reloads_the_files_and_warnings_come_once(nodes, tmp_path, monkey
     node.terminate()
     assert node.exit_code() == 0
     assert [line["signal"] for line in node.log("node.signal")] == ["SIGHUP", "SIGHUP", "SIGTERM"]
-    assert [line["variable"] for line in node.log("config.unknown_variable")] == ["DYNACACHE_DATA_DIR"]
+    assert [line["variable"] for line in node.log("config.unknown_variable")] == ["DYNACACHE_DATADIR"]
 
 
 def test_a_node_warns_that_it_keeps_its_first_zone(nodes, tmp_path):

@@ -4,10 +4,13 @@ import sys
 from importlib.machinery import ModuleSpec
 from types import SimpleNamespace
 
+import attrs
 import pytest
 
+from dynacache.cli.commands.serve import ServeOptions
 from dynacache.common.extensions import loading
-from dynacache.server.settings import load_config
+from dynacache.errors import InvalidOption
+from dynacache.server.settings import load_config, option_types
 from dynacache.server.startup_warnings import startup_warnings
 
 
@@ -25,18 +28,44 @@ def warnings_of(**variables):
 @pytest.mark.parametrize(
     ("given", "meant"),
     [
-        ("DATA_DIR", "PERSISTENCE_DATA_DIR"),
         ("PERSISTENCE_DATADIR", "PERSISTENCE_DATA_DIR"),
-        ("PORT", "NETWORK_PORT"),
-        ("network_zone", "NETWORK_ZONE"),
-        ("MEMORY", "MEMORY_LIMIT_BYTES"),
-        ("SEED", "CLUSTER_SEEDS"),
+        ("ZONE", "NETWORK_ZONE"),
         ("SECRETFILE", "SECRET_FILE"),
     ],
 )
 def test_an_unknown_variable_is_named_without_its_value(given, meant):
     expected = f"DYNACACHE_{given} is not an option, and is ignored; did you mean DYNACACHE_{meant}?"
     assert warnings_of(**{given: "hidden"}) == [expected]
+
+
+@pytest.mark.parametrize(
+    ("given", "advice"),
+    [
+        ("DATA_DIR", "did you mean DYNACACHE_PERSISTENCE_DATA_DIR?"),
+        ("PORT", "did you mean DYNACACHE_NETWORK_PORT?"),
+        ("network_zone", "did you mean DYNACACHE_NETWORK_ZONE?"),
+        ("MEMORY", "did you mean DYNACACHE_MEMORY_LIMIT_BYTES?"),
+        ("SEED", "did you mean DYNACACHE_CLUSTER_SEEDS?"),
+        ("CONFIG", "give the file with --config"),
+    ],
+)
+def test_a_variable_that_is_named_after_a_flag_or_option_is_refused(given, advice):
+    with pytest.raises(InvalidOption) as refusal:
+        warnings_of(**{given: "hidden"})
+    assert str(refusal.value) == f"DYNACACHE_{given} is not an option; {advice}"
+
+
+def test_the_name_of_every_flag_is_read_or_refused():
+    read = {option.replace(".", "_") for option in option_types()} | {"secret", "secret_file"}
+    for flag in set(attrs.fields_dict(ServeOptions)) - read - {"zone", "setting", "demo_folder"}:
+        with pytest.raises(InvalidOption, match="is not an option"):
+            warnings_of(**{flag.upper(): "hidden"})
+
+
+def test_such_a_variable_may_feed_a_flag_or_repeat_the_default():
+    environment = {"DYNACACHE_DATA_DIR": "/data", "DYNACACHE_HOST": "cache", "DYNACACHE_PORT": "7400"}
+    flags = {"persistence.data_dir": "/data", "network.host": "127.0.0.1"}
+    assert load_config(None, flags, environment).persistence.data_dir == "/data"
 
 
 @pytest.mark.parametrize("service", ["", "NODES_", "HTTP_"])
