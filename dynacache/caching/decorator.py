@@ -26,6 +26,7 @@ from dynacache.caching.methods.binding import NO_KEY, Binder, Reading
 from dynacache.caching.methods.cached_methods import as_method
 from dynacache.caching.operations import Operations
 from dynacache.caching.results.annotation_checks import Expectation
+from dynacache.caching.transactions import uncommitted_reads
 from dynacache.client.calls import Call
 from dynacache.client.options import seconds_of
 from dynacache.client.requests import Requests
@@ -198,6 +199,8 @@ def decorated(
     driver = driver_for(function)
     keys = KeyMaker(function, key, tags, ignore, driver.scope)
     policy = Policy(**options)
+    if policy.follows_transactions:
+        uncommitted_reads.listen()  # a transaction may write before the first call
     keys.claim(driver.requests.functions, driver.requests.namespace)
     caching = (driver.caching or Caching)(function, keys, driver, policy, Expectation(function))
     if problems := keys.foreseen_problems():

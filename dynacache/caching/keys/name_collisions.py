@@ -2,9 +2,9 @@
 
 A factory, or a decorator without ``functools.wraps``, makes many functions of one name. What tells them apart cannot go
 into the key: a factory that runs once may capture values that differ between processes, whose keys must agree. Nor can
-they be numbered, because processes may create them in any order. `captures` keeps their results apart by the data that they
-have captured. A second function is compared with the first in what that leaves out: its code, and what its decorators
-hold. Functions in other processes cannot be compared.
+they be numbered, because processes may create them in any order. `captures` keeps their results apart by the data that
+they have captured. A second function is compared with the first in what that leaves out: its code, and what its
+decorators hold. Functions in other processes cannot be compared.
 """
 
 import enum

@@ -47,6 +47,7 @@ from dynacache.caching.results.entries import VARIANT_LIFETIME_S, freshness_tag
 from dynacache.caching.transactions.enclosing import Enclosing, PlainValue
 from dynacache.caching.transactions.held import HeldResult, Reason, Tally
 from dynacache.caching.transactions.tracking import UNSETTLED, leave_all
+from dynacache.caching.transactions.uncommitted_reads import OF_LOADERS
 from dynacache.client.calls import Call
 from dynacache.client.requests import Requests
 from dynacache.client.steps import Invoke, Runtime, Steps
@@ -383,6 +384,7 @@ class Load:
 
     def _refresh(self) -> Steps[None]:
         leave_all()
+        OF_LOADERS.set(())
         self.enclosing = self._new_enclosing()
         try:
             yield from self._load()

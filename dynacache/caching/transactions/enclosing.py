@@ -31,6 +31,7 @@ import attrs
 from dynacache.caching.loading.invocations import objects_of
 from dynacache.caching.loading.statistics import LoadStatistics
 from dynacache.caching.results.codec import Encoded
+from dynacache.caching.transactions import uncommitted_reads
 from dynacache.caching.transactions.changes import Provisional, tick
 from dynacache.caching.transactions.failures import FAILURES
 from dynacache.caching.transactions.held import HeldResult, Reason, Tally
@@ -43,6 +44,7 @@ from dynacache.caching.transactions.tracking import (
     current,
     in_effect,
 )
+from dynacache.caching.transactions.uncommitted_reads import OF_LOADERS, UncommittedReads
 from dynacache.client.steps import Runtime, Steps, within
 from dynacache.common.datatypes.register import number_of
 
@@ -81,9 +83,15 @@ class Enclosing:
     _called_at: int = attrs.field(factory=tick)
     _is_untracked: bool = False
     """Tracking has failed, so there may be other transactions, and they may have written."""
+    _reads: UncommittedReads | None = None
+    _unfollowed: int = 0
+    """Identifies a transaction without tracking whose writes the loader may have read; 0 if there is none."""
 
     def observe(self, now_s: Callable[[], float]) -> None:
         """Look for transactions. One that the loader has ended still counts, because the loader may have read in it."""
+        if self._reads is not None:
+            self._unfollowed = self._unfollowed or self._reads.transaction()
+            self.has_written |= bool(self._unfollowed)
         if not (self._uses_database and (FINDERS or ENTERED.get() or FAILURES.last_at)):
             return
         if FAILURES.last_at:
@@ -93,7 +101,7 @@ class Enclosing:
         found = [*self._transactions, *current(), *in_effect([*self._given, *(self._used or ())])]
         self._transactions = found = list(dict.fromkeys(found))
         self.has_written = any(each.has_uncommitted_writes or each.has_pending_changes for each in found)
-        self.has_written |= self._is_untracked
+        self.has_written |= self._is_untracked or bool(self._unfollowed)
         self.has_locked = self.has_written or any(each.has_locked and each.is_open for each in found)
         observed_s = now_s()
         ages_s = [each.clock() - each.began_s for each in found if each.began_s is not None]
@@ -101,6 +109,9 @@ class Enclosing:
 
     def following(self, loader: Steps[T]) -> Steps[T]:
         """Return the steps of a loader, so that the sessions which it uses in other threads and tasks are found too."""
+        if self._uses_database and uncommitted_reads.listen():
+            self._reads = UncommittedReads()
+            return within(OF_LOADERS, self._reads, loader)
         if not FINDERS:
             return loader
         self._used = weakref.WeakSet()
@@ -110,7 +121,7 @@ class Enclosing:
         """Return what counts a function's result for the newest transaction."""
         newest = max(self._transactions, key=lambda each: each.created_at, default=None)
         if newest is None:
-            return Tally(runtime, counters, function, 0, None)
+            return Tally(runtime, counters, function, self._unfollowed, None)
         return Tally(runtime, counters, function, newest.created_at, newest.discards)
 
     @property
@@ -126,6 +137,8 @@ class Enclosing:
         """Return why the loader's result may differ from what the transactions will commit, if it may."""
         if self._is_untracked:
             return Reason.UNTRACKED
+        if self._unfollowed:
+            return Reason.UNCOMMITTED
         for each in self._transactions:
             if each.disturbed_at > self._called_at or (each.has_ended and each.has_uncommitted_writes):
                 return Reason.UNDONE

@@ -42,6 +42,7 @@ class Reason(enum.Enum):
     FULL = f"a transaction holds at most {LIMIT_RESULTS} results and {LIMIT_BYTES >> 20} MiB"
     EXPIRED = "its TTL ended before the commit"
     UNTRACKED = "transaction tracking has failed; the dynacache logger has the error"
+    UNCOMMITTED = "it ran a statement after a write; with track_transactions(), its result is stored at the commit"
     UNAVAILABLE = "the cache failed a request after the commit"
 
 

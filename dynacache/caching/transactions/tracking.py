@@ -7,7 +7,7 @@ An integration in `dynacache.contrib` keeps one `Transaction` for each. Three ru
 3. A loader may return what its transaction read earlier. So its fill is dated at the transaction's first statement
    instead of at the miss, and loses to every delete and invalidation since.
 
-Without an integration there are no transactions, and none of this runs.
+Without an integration there are no transactions, and none of this runs. Only `uncommitted_reads` then applies.
 """
 
 import weakref

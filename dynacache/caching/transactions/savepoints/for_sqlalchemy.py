@@ -13,6 +13,7 @@ from typing import Any, Final
 import attrs
 
 from dynacache.caching.transactions.savepoints.base import Savepoint, new_name
+from dynacache.caching.transactions.sqlalchemy_connections import is_autocommit
 from dynacache.client.steps import Invoke, Steps
 
 WITH_SAVEPOINTS: Final = {"cockroachdb", "mariadb", "mssql", "mysql", "oracle", "postgresql", "sqlite"}
@@ -45,22 +46,6 @@ def resources_in(objects: Sequence[Any]) -> Iterator[tuple[Any, Any]]:
             yield each.sync_session, each
         elif issubclass(type(each), _classes("sqlalchemy.ext.asyncio", "AsyncConnection")) and each.sync_connection:
             yield each.sync_connection, each
-
-
-def is_connected(connection: Any) -> bool:
-    """Return whether a connection has a driver's connection. Asking for a missing one would open it."""
-    return not (connection.closed or connection.invalidated)
-
-
-def is_autocommit(connection: Any) -> bool:
-    """Return whether the database commits each statement of a connection at once; False if that is unknown."""
-    if not is_connected(connection):
-        return False
-    driver = connection.connection.dbapi_connection
-    if connection.dialect.name == "sqlite" and getattr(driver, "isolation_level", "") is None:
-        return not connection.connection.driver_connection.in_transaction
-    is_on = getattr(driver, "get_autocommit", None)  # the MySQL drivers
-    return is_on() is True if is_on else getattr(driver, "autocommit", False) is True
 
 
 def _classes(module: str, name: str) -> tuple[type, ...]:

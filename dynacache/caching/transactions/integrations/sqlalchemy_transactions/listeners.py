@@ -29,7 +29,7 @@ from dynacache.caching.transactions.integrations.sqlalchemy_transactions.registr
     settle,
     user_of,
 )
-from dynacache.caching.transactions.savepoints.for_sqlalchemy import is_autocommit
+from dynacache.caching.transactions.sqlalchemy_connections import is_autocommit
 from dynacache.caching.transactions.statements import READ, Control, Statement, classify
 from dynacache.client.io.memory.clock import real_s
 

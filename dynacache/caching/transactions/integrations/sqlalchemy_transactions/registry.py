@@ -15,7 +15,7 @@ from sqlalchemy.util import await_only
 
 from dynacache.caching.transactions.changes import Changes
 from dynacache.caching.transactions.integrations import commits
-from dynacache.caching.transactions.savepoints.for_sqlalchemy import is_connected
+from dynacache.caching.transactions.sqlalchemy_connections import is_connected
 from dynacache.caching.transactions.tracking import Outcome, Transaction
 
 

@@ -23,7 +23,8 @@ from dynacache.caching.transactions.integrations.sqlalchemy_transactions.registr
     user_of,
 )
 from dynacache.caching.transactions.savepoints.base import NAME_PREFIX, Savepoint, new_name
-from dynacache.caching.transactions.savepoints.for_sqlalchemy import WITH_SAVEPOINTS, is_connected
+from dynacache.caching.transactions.savepoints.for_sqlalchemy import WITH_SAVEPOINTS
+from dynacache.caching.transactions.sqlalchemy_connections import is_connected
 from dynacache.caching.transactions.statements import Control, Statement
 from dynacache.caching.transactions.tracking import Transaction, current, in_effect
 from dynacache.client.steps import Invoke, Steps, within
