@@ -8,7 +8,7 @@ from typing import Any, Final
 import attrs
 
 from dynacache.cli.backup.cluster import STRONG, Cluster
-from dynacache.cli.backup.redis_source import Destination, RedisSource, Skipped
+from dynacache.cli.backup.redis_source import Destination, RedisSource, Skipped, is_replica
 from dynacache.cli.output import plural
 from dynacache.common.datatypes.operations import HASH, LIST
 from dynacache.common.entropy import wall_ms_now
@@ -107,7 +107,7 @@ class _Contents:
 
 @attrs.define(eq=False)
 class Check:
-    """Call `database` for each database, and then `commands` and `memory`. The source counts the unusable keys."""
+    """Call `database` for each database, then `gaps`, `commands` and `memory`. The source counts the unusable keys."""
 
     source: RedisSource
     target: Target
@@ -203,6 +203,18 @@ class Check:
             self.keys += 1
             return _KEY_BYTES + len(key) + size_bytes
         return 0
+
+    def gaps(self) -> None:
+        """Warn of what Redis does not tell."""
+        redis = self.source.settings()
+        if "notify-keyspace-events" not in redis:
+            self.warnings.append("Redis refuses CONFIG GET, so keyspace notifications and snapshots were not checked")
+        if "role" not in redis:
+            self.warnings.append("Redis refuses INFO, so its eviction policy and its append-only file were not checked")
+        if is_replica(redis):
+            self.warnings.append(
+                "Redis is a replica, so the commands and settings of its primary were not checked; check the primary"
+            )
 
     def commands(self) -> None:
         """Check the commands that Redis has run since it started, or since ``CONFIG RESETSTAT``."""

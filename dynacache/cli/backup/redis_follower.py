@@ -24,7 +24,6 @@ from dynacache.cli.backup.redis_source import (
     Destination,
     RedisSource,
     Skipped,
-    await_primary,
     is_detached,
     read_keys,
 )
@@ -116,10 +115,11 @@ class Follower:
             self._current_s = self._began_s
         report(self._feed.backlog)
 
-    def finish(self, report: Callable[[int], None]) -> None:
-        """Copy the last changes. Raises UnavailableError if the source may lack some."""
-        await_primary(self._server)
+    def finish(self, report: Callable[[int], None]) -> list[str]:
+        """Copy the last changes. Returns and raises as `RedisSource.await_primary` does."""
+        doubts = self.source.await_primary()
         self.catch_up(report)
+        return doubts
 
     def compare(
         self, others: Iterable[int], advance: Callable[[int], None]
