@@ -107,7 +107,8 @@ def play(
     if plot is not None:
         _save_plot(runs, plot)
     if report is not None:
-        _save_report(html_of(page_of(runs[own], columns[own], timeline)), report)
+        without_local_reads = columns[0] if scenario.compares_local_reads and not compare else None
+        _save_report(html_of(page_of(runs[own], columns[own], timeline, without_local_reads)), report)
         sys.stderr.write(f"The report is in {report}. Open it in a browser.\n")
     return 0 if has_passed else 1
 

@@ -19,7 +19,7 @@ from .jobs import Jobs
 from .load import KEYS_AT_REST, QUEUEING, Call, Kind, Load
 from .reads import Reads, judged
 from .scenario import Scenario
-from .versions import Value, Versions
+from .versions import Value, Versions, concurrent_results
 
 _ROUNDING_S: Final = 0.002
 """Clocks and TTLs count whole milliseconds."""
@@ -203,7 +203,7 @@ class Run:
             lost_jobs=len(self.jobs.lost),
             jobs_taken_twice=len(self.jobs.taken_twice),
             lost_to_concurrent=len(self.hidden),
-            concurrent_versions=len(self.versions.concurrent),
+            concurrent_versions=len(self.versions.concurrent) + len(concurrent_results(self.history, self.agreement)),
             resolved_conflicts=sum(call.resolves_conflict for call in self.calls),
             unresolved_conflicts=len(self.carts.unresolved),
             hints=self.history.hints.stored,

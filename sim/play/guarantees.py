@@ -87,8 +87,12 @@ def _durability(run: Run) -> Check:
     writes = [call for call in run.history.calls if call.kind not in _TRACELESS and call.is_acknowledged]
     lost = len(run.lost) + run.lost_increments.total() + len(run.lost_members) + run.jobs.unexplained_losses
     used = {call.key for call in run.calls}
-    examined = len(writes) if lost else sum(call.key in used for call in writes)
-    finding = _finding("no acknowledged write is lost", _why_lossy(run.scenario), lost, examined, "write")
+    examined = writes if lost else [call for call in writes if call.key in used]
+    finding = _finding("no acknowledged write is lost", _why_lossy(run.scenario), lost, len(examined), "write")
+    initial_count = sum(not call.client for call in examined)
+    if finding.status is Status.HELD and initial_count:
+        of_clients = counted(len(examined) - initial_count, "write")
+        finding = finding._replace(detail=f"checked {of_clients} and {counted(initial_count, 'initial value')}")
     increments = {call for call in writes if run.lost_increments[call.key]}
     return Check(finding, writes, run.lost | increments | run.lost_members | run.jobs.lost)
 

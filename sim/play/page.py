@@ -10,7 +10,7 @@ from .counts import Run
 from .expectations import NEEDS, SLOWEST, counted_as, measured
 from .guarantees import Status, checks
 from .load import KEYS_AT_REST, Call, Kind
-from .report import bound_text, figure_text, setup_table, shown_counts
+from .report import bound_text, figure_text, setup_table, shown_counts, time_text
 from .results import Series
 from .scenario import Bound
 from .timeline import recording_of, shown_calls, slow_s_of, subject_of
@@ -18,7 +18,7 @@ from .timeline import recording_of, shown_calls, slow_s_of, subject_of
 _TONES = {Status.VIOLATED: Tone.BAD, Status.NOT_COVERED: Tone.WARNING, Status.HELD: Tone.GOOD}
 
 
-def page_of(run: Run, series: Series, key: str | None) -> Page:
+def page_of(run: Run, series: Series, key: str | None, without_local_reads: Series | None = None) -> Page:
     """Describe a recorded run, which is the only one of its series. The page opens at ``key``, if one is given."""
     recording = recording_of(run)
     scenario = run.scenario
@@ -35,7 +35,7 @@ def page_of(run: Run, series: Series, key: str | None) -> Page:
         calls=list(shown.values()),
         slow_s=slow_s_of(scenario),
         verdicts=[*_guarantees(run, shown), *_expectations(run, series, shown)],
-        counts=list(_counts(run, series, shown)),
+        counts=[*_counts(run, series, shown), *_latencies(series, without_local_reads)],
         first_key=None if key is None else subject_of(run, key),
     )
 
@@ -77,6 +77,24 @@ def _counts(run: Run, series: Series, shown: Mapping[Call, ShownCall]) -> Iterat
     for name, label, meaning in rows:
         if (count := getattr(series.totals, name)) and meaning:
             yield Verdict(label, f"{count:,}", Tone.NEUTRAL, meaning, [_link("call", behind.get(name, ()), shown)])
+
+
+def _latencies(series: Series, without_local_reads: Series | None) -> Iterator[Verdict]:
+    for kind in series.scenario.load.mix:
+        if own := _percentiles(series, kind):
+            median, tail = own
+            detail = f"99th percentile {tail}"
+            if without_local_reads and (other := _percentiles(without_local_reads, kind)):
+                detail += "; without local reads, median {} and 99th percentile {}".format(*other)
+            yield Verdict(f"Median latency of {kind.plural}", median, Tone.NEUTRAL, detail, [])
+
+
+def _percentiles(series: Series, kind: Kind) -> tuple[str, str] | None:
+    """Return the median and the 99th percentile of a kind of call, if there was any."""
+    seen = series.results[0].kinds[kind]
+    if seen.latency_median_s is None or seen.latency_p99_s is None:
+        return None
+    return time_text(seen.latency_median_s), time_text(seen.latency_p99_s)
 
 
 def _link(label: str, calls: Collection[Call], shown: Mapping[Call, ShownCall]) -> Link:

@@ -182,7 +182,7 @@ def _by_phase(result: Result, load: Load) -> Table:
     rows = []
     for phase, client, seen in result.rows:
         counts = [f"{getattr(seen, name):,}" for name in columns]
-        latencies = [_time(seen.latency_median_s), _time(seen.latency_max_s)]
+        latencies = [time_text(seen.latency_median_s), time_text(seen.latency_max_s)]
         rows.append((phase.name, f"{phase.begin_s:g}-{phase.end_s:g} s", client, *counts, *latencies))
     headings = ("Phase", "Time", "Client", *columns.values(), "Median latency", "Slowest")
     return Table("", headings, tuple(rows), key_columns=3, right_aligned=range(3, len(headings)))
@@ -195,7 +195,7 @@ def _by_kind(series: Series) -> Table:
         calls = sum(each.calls for each in seen)
         failed = sum(each.failed_calls for each in seen)
         slowest_s = max(each.latency_max_s or 0.0 for each in seen)
-        rows.append((kind, f"{calls:,}", f"{failed:,}", _time(slowest_s if calls else None)))
+        rows.append((kind, f"{calls:,}", f"{failed:,}", time_text(slowest_s if calls else None)))
     untested = " and no ".join(kind for kind, calls, failed, _ in rows if calls == failed)
     notes = (f"No {untested} succeeded, so the counts below say nothing about them.",) if untested else ()
     return Table("", ("Call", "Calls", "Failed", "Slowest"), tuple(rows), notes=notes, right_aligned=(1, 2, 3))
@@ -210,7 +210,7 @@ def _totals(series: Series, notes: Sequence[str] = ()) -> Table:
         ("Calls", f"{totals.calls:,}", ""),
         ("Failed calls", f"{totals.failed_calls:,}", failures),
         *((each.label, f"{getattr(totals, each.name):,}", each.meaning) for each in shown_counts(series.scenario)),
-        (_AGREED, _time(series.agreed_after_s, "never"), f"from the end of {since}"),
+        (_AGREED, time_text(series.agreed_after_s, "never"), f"from the end of {since}"),
     )
     return Table("", ("", "", ""), rows, notes=tuple(notes), right_aligned=(1,))
 
@@ -226,7 +226,7 @@ def _by_seed(series: Series) -> Table:
     named: dict[str, Result | Series] = {str(result.seed): result for result in series.results}
     for seed, each in (named | {"all": series}).items():
         counts = [f"{getattr(each.totals, name):,}" for name in _SEED_COLUMNS]
-        rows.append((seed, *counts, _time(each.agreed_after_s, "never")))
+        rows.append((seed, *counts, time_text(each.agreed_after_s, "never")))
     headings = ("Seed", *_SEED_COLUMNS.values(), "Agreed after")
     return Table("", headings, tuple(rows), right_aligned=range(1, len(headings)))
 
@@ -257,10 +257,10 @@ def _column(series: Series) -> Iterator[tuple[str, str]]:
     for count in shown_counts(series.scenario):
         yield count.label, f"{getattr(totals, count.name):,}"
     worst = " (worst run)" if len(results) > 1 else ""
-    yield f"Median latency{worst}", _time(max(result.overall.latency_median_s or 0.0 for result in results))
-    yield f"99th percentile{worst}", _time(max(result.overall.latency_p99_s or 0.0 for result in results))
-    yield "Slowest call", _time(series.slowest_s)
-    yield _AGREED + worst, _time(series.agreed_after_s, "never")
+    yield f"Median latency{worst}", time_text(max(result.overall.latency_median_s or 0.0 for result in results))
+    yield f"99th percentile{worst}", time_text(max(result.overall.latency_p99_s or 0.0 for result in results))
+    yield "Slowest call", time_text(series.slowest_s)
+    yield _AGREED + worst, time_text(series.agreed_after_s, "never")
     yield "", ""
     yield from ((finding.guarantee.capitalize(), finding.status) for finding in series.findings)
 
@@ -272,8 +272,8 @@ def _latencies_by_kind(series: Series) -> Iterator[tuple[str, str]]:
         seen = [result.kinds[kind] for result in series.results]
         medians_s = [each.latency_median_s for each in seen if each.latency_median_s is not None]
         tails_s = [each.latency_p99_s for each in seen if each.latency_p99_s is not None]
-        yield f"Median latency of {kind.plural}{worst}", _time(max(medians_s, default=None))
-        yield "  99th percentile", _time(max(tails_s, default=None))
+        yield f"Median latency of {kind.plural}{worst}", time_text(max(medians_s, default=None))
+        yield "  99th percentile", time_text(max(tails_s, default=None))
 
 
 def _reasons(columns: Sequence[Series]) -> list[str]:
@@ -323,7 +323,7 @@ def bound_text(scenario: Scenario, name: str) -> str:
 
 def figure_text(name: str, figure: float) -> str:
     """Format a count, or the slowest call."""
-    return _time(figure) if name == SLOWEST else f"{figure:,}"
+    return time_text(figure) if name == SLOWEST else f"{figure:,}"
 
 
 def _expectation(series: Series, expectation: Expectation) -> str:
@@ -335,5 +335,6 @@ def _expectation(series: Series, expectation: Expectation) -> str:
     return f"{text}: NOT MET, with {figure_text(expectation.name, figure)} at --seed {seed}{more}"
 
 
-def _time(value_s: float | None, otherwise: str = "-") -> str:
+def time_text(value_s: float | None, otherwise: str = "-") -> str:
+    """Format a measured duration."""
     return otherwise if value_s is None else seconds(round(value_s, 4))

@@ -11,6 +11,8 @@ from dynacache.common.versioning.kernel import EXPIRED, REGISTER, Version, resol
 
 from ..recording.history import StoreCause
 from ..recording.ledger import Ledger
+from ..report.replicas import payload_of
+from ..world.clocks import WallClock
 from .agreement import Agreement, Change, state_of
 from .history import History, decode_value
 from .load import Kind
@@ -106,6 +108,19 @@ class Versions:
                 if is_overwritten or is_deleted or successor in explained:
                     explained.add(dot)
         return {value for dot, value in values.items() if dot in explained}
+
+
+def concurrent_results(history: History, agreement: Agreement) -> set[tuple[str, bytes]]:
+    """Return the keys and payloads of the cached results that a replica held beside another, before either expired."""
+    keys = {call.key for call in history.calls if call.kind is Kind.CACHED}
+    found = set()
+    for change in agreement.changes:
+        if change.key in keys and len(change.state.dots) > 1:
+            now_ms = WallClock().now_ms(change.at_s)
+            versions = (each for each in change.state.dots.values() if not 0 < each.expire_ms <= now_ms)
+            held = {(change.key, payload_of(each)) for each in versions if each.kind == REGISTER}
+            found |= held if len(held) > 1 else set()
+    return found
 
 
 def value_of(key: str, version: Version) -> Value:

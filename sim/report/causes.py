@@ -12,7 +12,6 @@ from typing import Final, NamedTuple
 import attrs
 
 from dynacache.common.versioning.actors import Dot
-from dynacache.common.versioning.hybrid_clock import milliseconds
 from dynacache.common.versioning.kernel import REGISTER, Version
 from dynacache.common.wire import messages as kinds
 from dynacache.common.wire.replies import Value
@@ -21,6 +20,7 @@ from dynacache.common.wire.rows import unpack
 
 from ..faults.wording import seconds
 from ..recording.frames import Moment
+from ..world.clocks import WallClock
 from .calls import at_coordinator, sent_meanwhile
 from .labels import Marker, Subject, name_of
 from .messages import Message, Topic
@@ -85,14 +85,15 @@ def why_stale(recording: Recording, read: Sequence[Message], missed: Sequence[Me
 
 
 def conflicts(recording: Recording, key: Subject) -> Iterator[Conflict]:
-    """Yield each change that puts two different writes side by side for the first time."""
+    """Yield each change that puts two different writes side by side for the first time, unless one has expired."""
     replicas = recording.replicas(key)
     births = replicas.births
     known: set[tuple[Dot, Dot]] = set()
     for change in replicas.changes:
         if len(change.values) < 2:
             continue
-        ranking = siblings_of(change.state)
+        now_ms = WallClock().now_ms(change.moment.at_s)
+        ranking = [dot for dot in siblings_of(change.state) if not 0 < change.state.dots[dot].expire_ms <= now_ms]
         dots = sorted((dot for dot in ranking if dot in births), key=lambda dot: births[dot].moment)
         pairs = [
             pair for pair in combinations(dots, 2) if pair not in known and _differ(*map(births.__getitem__, pair))
@@ -203,8 +204,6 @@ def _why_concurrent(recording: Recording, key: Subject, earlier_dot: Dot, later_
         return f"{made} beside {earlier.name}, and {UNKNOWN}."
     births = recording.replicas(key).births
     if _knows(recording, later.node, earlier, before):
-        if 0 < births[earlier_dot].version.expire_ms <= milliseconds(births[later_dot].version.time):
-            return f"{made} and left {earlier.name} beside it, because that had expired."
         requests = (each for each in recording.messages[key] if each.topic is Topic.REQUEST and not each.is_answer)
         if any(has_context(each.wire) and later_dot in dots_of(recording, [each]) for each in requests):
             return f"{made} and left {earlier.name} beside it, because its writer had not read that."

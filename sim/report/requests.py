@@ -22,6 +22,14 @@ _CONDITIONS: Final[dict[int, str]] = {
     WriteCondition.IF_PRESENT: " if present",
     WriteCondition.IF_VERSION: " if unchanged",
 }
+_UNMET: Final[dict[int, str]] = {
+    WriteCondition.IF_ABSENT: ": the key exists",
+    WriteCondition.IF_PRESENT: ": the key is absent",
+    WriteCondition.IF_VERSION: ": the key has changed",
+}
+_REFUSED_FILL: Final = (
+    ": the loaded value may be outdated, as the key may have been written or invalidated since its miss"
+)
 _LEVELS: Final[dict[int, str]] = {level: f" at {level}" for level in Level}
 _REASONS: Final[dict[int, str]] = {
     reason: f" ({str(reason).replace('_', ' ')})" for reason in MissReason if reason is not MissReason.UNKNOWN
@@ -111,7 +119,7 @@ def outcome_of(request: Message, reply: Message, namer: ValueNamer) -> tuple[str
         case kinds.MISS:
             return "a miss", _REASONS.get(unpack(Miss, reply).reason, "")
         case kinds.DONE:
-            return "ok" if unpack(Done, reply).applied else "no effect", ""
+            return ("ok", "") if unpack(Done, reply).applied else ("no effect", _why_declined(request))
         case kinds.NUMBER:
             return short(unpack(Number, reply).value), ""
         case kinds.RESULT:
@@ -120,6 +128,15 @@ def outcome_of(request: Message, reply: Message, namer: ValueNamer) -> tuple[str
             error = unpack(Error, reply)
             return error_name(error.code), f": {printable(error.text)}"
     return "answered", ""
+
+
+def _why_declined(request: Message) -> str:
+    """The reply has no reason, so only a set says why, by its terms."""
+    if request[0] != kinds.SET:
+        return ""
+    if field_of(request, "fill"):
+        return _REFUSED_FILL
+    return _UNMET.get(field_of(request, "condition"), "")
 
 
 def error_name(code: int) -> str:

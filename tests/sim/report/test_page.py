@@ -5,15 +5,19 @@ import re
 import pytest
 from selenium.webdriver import ActionChains, Keys
 
+from dynacache.common.wire.messages import DONE
+from dynacache.common.wire.requests import as_fill, set_request
 from sim.cluster import SimulatedCluster
 from sim.play.page import page_of
 from sim.play.results import Result, Series
 from sim.play.timeline import timeline
 from sim.report import page
 from sim.report.causes import UNKNOWN
+from sim.report.labels import name_value
+from sim.report.requests import outcome_of
 from sim.world.network import Network
 from tests.server.gateway.browser import chromium
-from tests.sim.play.scenarios import CARTS, SPLIT, played
+from tests.sim.play.scenarios import CALM, CARTS, SPLIT, played
 from tests.sim.report.runs import AWKWARD, MARKUP, awkward_failure, data_of, html, recorded
 
 IS_SELECTION_IN_VIEW = """
@@ -188,3 +192,30 @@ def check_text(browser):
         browser[f"#calls li:nth-child({number}) button"].click()
         assert "did not have the delete" in browser.texts("#diagram [aria-selected]")[0]
         assert browser.texts("img") == []
+
+
+def test_the_page_has_the_writes_that_were_checked_and_the_latencies():
+    run = played(CALM, records=True)
+    series = Series(run.scenario, [Result.of(run)])
+    data = data_of(page.html_of(page_of(run, series, None, series)))
+    durability = data["verdicts"][0]
+    (link,) = durability["links"]
+    assert durability["detail"].startswith(f"checked {link['count']} writes and ")
+    (gets,) = [each for each in data["counts"] if each["title"] == "Median latency of gets"]
+    assert gets["status"].endswith(" ms")
+    assert "without local reads" in gets["detail"]
+
+
+def test_the_keys_and_the_counts_agree_on_the_conflicts_of_cached_results():
+    load = "load = { keys = 3, rate = 10, ttl = 3, mix = { cached = 1 } }"
+    run = played(SPLIT.replace("load = { keys = 3, rate = 5 }", load), records=True)
+    lessons = " ".join(key["lesson"] for key in data_of(html_of(run))["keys"])
+    conflicts = sum(map(int, re.findall(r"(\d+) conflict", lessons)))
+    assert 0 < conflicts < Result.of(run).totals.concurrent_versions <= 2 * conflicts
+
+
+def test_a_refused_fill_has_its_reason():
+    fill = as_fill(set_request(b"key", 0, b"", 0, 0, None), None, b"token", None)
+    label, details = outcome_of(fill, (DONE, 1, False), name_value)
+    assert label == "no effect"
+    assert "invalidated since its miss" in details

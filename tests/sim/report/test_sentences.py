@@ -83,7 +83,7 @@ class Sentence:
         assert node in self.first_to_have(later, self.at(time))
         self.lacks(node, self.at(time) - ROUNDING_S, earlier, *missing)
 
-    @clause(rf"\w+ coordinated {WRITE} at \S+ s and left {WRITE} beside it, because (?:its writer|that had expired).*")
+    @clause(rf"\w+ coordinated {WRITE} at \S+ s and left {WRITE} beside it, because its writer.*")
     def unread(self, later, earlier):
         assert {name(later), name(earlier)} <= set(re.findall(r"(\w+) {", self.row.text))
 
