@@ -60,6 +60,10 @@ class Monitor:
     _past: deque[tuple[int, dict[str, Any]]] = attrs.field(
         factory=lambda: deque(maxlen=int(HISTORY_S / RECENT_S)), init=False
     )
+    _met: set[str] = attrs.field(factory=set, init=False)
+    """The members that this node has reached. Only they can be away, so a cluster that is being founded lacks none."""
+    _most_away: int = attrs.field(default=0, init=False)
+    """The most members that were away at once since the last entry of ``_past``."""
     _node: Node = attrs.field(init=False)
     _scraped_hits: int = attrs.field(default=0, init=False)
     _scraped_outcomes: Counter[tuple[str, str]] = attrs.field(factory=Counter, init=False)
@@ -171,6 +175,8 @@ class Monitor:
             entry for entry in members if entry.node_id != self.node_id and not node.links.usable(entry.node_id)
         ]
         silent = {entry.node_id: entry.zone for entry in unlinked if entry.state is not MemberState.OUTSIDE}
+        self._met = {name for name in liveness if name in self._met or name not in silent}
+        values["members_away"] = sum(liveness[name] in ("suspect", "dead") for name in silent if name in self._met)
         return Reading(
             monotonic_now(),
             values,
@@ -201,11 +207,13 @@ class Monitor:
 
     def _remember(self, time_s: int) -> None:
         """All nodes round the time alike, so that their figures can be added."""
+        window = self._history.window(RECENT_S)
+        self._most_away = max(self._most_away, int(window.last.values["members_away"]))
         if not self._past or self._past[-1][0] != time_s:
-            window = self._history.window(RECENT_S)
             alive, suspect, dead = (window.last.values[f"members_{state}"] for state in ("alive", "suspect", "dead"))
             members = {"members_alive": alive, "members_not_stopped": alive + suspect + dead}
-            self._past.append((time_s, summarize(window) | members))
+            self._past.append((time_s, summarize(window) | members | {"members_away": self._most_away}))
+            self._most_away = 0
 
     def _conditions(self) -> dict[str, list[str]]:
         conditions = observed_conditions(self._node.cluster)
@@ -234,6 +242,7 @@ class Monitor:
         self._scraped_hits = max(self._scraped_hits, node.turn.counters.hits)
         self._scraped_outcomes |= self.meter.activity.outcomes
         by_reason = node.sampling.miss_counts.by_reason
+        refused = node.namespace_admin.refusals.commands.by_name
         with closing(ResidentMemory()) as memory:
             resident_bytes = memory.bytes()
         return Scrape(
@@ -243,6 +252,7 @@ class Monitor:
             meter=self.meter,
             outcomes=self._scraped_outcomes,
             misses={str(reason): by_reason[reason] for reason in MissReason},
+            refused_commands={name: tally.total for name, tally in refused.items()},
             namespace_entries=entries,
             namespace_bytes=size_bytes,
             alerts=self.alerts.raised(),

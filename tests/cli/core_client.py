@@ -13,6 +13,7 @@ from typing import Any
 import attrs
 
 from dynacache.cli.connection import DEFAULT_SERVER
+from dynacache.common.namespaces.names import qualify
 from dynacache.common.wire.messages import COMMAND, ERROR, REPORT
 from dynacache.errors import TimedOut, UnavailableError, error_from_code
 from tests.cli.fakes import FakeClient, key_of
@@ -31,6 +32,7 @@ class CoreClient(FakeClient):
     """Reports and commands of real node cores."""
 
     cluster: FakeCluster = attrs.field(factory=lambda: acquainted(3))
+    _namespace: str = ""
     _lock: threading.Lock = attrs.field(factory=threading.Lock)
 
     def report(
@@ -52,7 +54,12 @@ class CoreClient(FakeClient):
 
     def owners(self, key: bytes | str) -> Any:
         self._note("owners", key)
-        return self._ask(None, [REPORT, "owners", key_of(key)])
+        return self._ask(None, [REPORT, "owners", qualify(self._namespace, key_of(key))])
+
+    def namespace(self, name: str) -> "CoreClient":
+        self._namespace = name
+        super().namespace(name)
+        return self
 
     def pause(self, seconds: float) -> None:
         """Let virtual time pass; a process whose node has stopped ends."""

@@ -4,7 +4,7 @@ import attrs
 
 from dynacache.cli.command import Context, key_command
 from dynacache.cli.database_zero import with_database_zero_note
-from dynacache.cli.members import report_from_all
+from dynacache.cli.members import Replies, report_from_all
 from dynacache.cli.options import encode_key
 from dynacache.cli.output import Result, Table
 from dynacache.errors import UnavailableError
@@ -20,11 +20,12 @@ def explain(context: Context, key: str) -> Result:
     """
     from dynacache.common.namespaces.names import qualify
     from dynacache.common.placement.table import MemberTable
-    from dynacache.core.observability.explanation import COLUMNS, explain_key
+    from dynacache.core.observability.explanation import COLUMNS, explain_key, is_strong
 
     placement = context.client.owners(key)
     table = MemberTable.from_wire(context.client.report("table", address=context.connection.view)["table"])
-    replies = report_from_all(context, "explain", qualify(context.namespace, encode_key(key)))
+    qualified = qualify(context.namespace, encode_key(key))
+    replies = Replies({}, {}) if is_strong(placement) else report_from_all(context, "explain", qualified)
     found = explain_key(placement, table, replies.reports, replies.errors)
     record = {
         "key": key,
@@ -36,6 +37,8 @@ def explain(context: Context, key: str) -> Result:
         "last_miss": found.last_miss,
         "verdict": found.verdict,
     }
+    if is_strong(placement):
+        return Result(record, notes=(found.verdict,))
     title = f"{key}: partition {found.partition}, preference list {', '.join([*found.owners, *found.fallbacks])}"
     available = any(node in replies.reports for node in found.owners)
     full = Table(title, tuple(COLUMNS.values()), found.rows)

@@ -3,6 +3,7 @@
 An alert is raised once its condition has held for a while, and cleared as soon as it does not hold.
 """
 
+import math
 from collections.abc import Iterable, Iterator, Mapping
 from datetime import UTC, datetime
 from typing import Any, Final
@@ -53,6 +54,8 @@ class Alerts:
     node: str
     config: AlertConfig
     _holding: dict[tuple[str, str], _Alert] = attrs.field(factory=dict, init=False)
+    _failed_probes: float = attrs.field(default=0, init=False)
+    """Their number at the last evaluation."""
 
     def evaluate(self, window: Window, wall_ms: int) -> list[Note]:
         """Raise and clear alerts; return the log events."""
@@ -72,6 +75,7 @@ class Alerts:
                 notes.append(
                     Note("alert.cleared", {"alert": name, "node": node, "seconds": int(now_s - alert.began_s)})
                 )
+        self._failed_probes = window.last.values["probes_failed"]
         return notes
 
     def raised(self) -> list[dict[str, Any]]:
@@ -115,6 +119,10 @@ class Alerts:
             yield "SizeLimit", self.node, summary, 0.0
         for name, text in _credential_conditions(values, config, wall_ms):
             yield name, self.node, text, 0.0
+        if summary := _network_trouble(window, config):
+            # The window remembers failed probes after the network has healed, so only a new failure raises the alert.
+            is_current = bool(window.last.unreachable) or values["probes_failed"] > self._failed_probes
+            yield "NetworkTrouble", self.node, summary, config.for_s if is_current else math.inf
         for name, check in _CHECKS.items():
             if summary := check(window, config):
                 yield name, self.node, summary, config.for_s
@@ -204,7 +212,6 @@ def _low_hit_ratio(window: Window, config: AlertConfig) -> str | None:
 
 _CHECKS: Final = {
     "MemoryPressure": _memory_pressure,
-    "NetworkTrouble": _network_trouble,
     "NodeSaturated": _node_saturated,
     "HighLatency": _high_latency,
     "LowHitRatio": _low_hit_ratio,

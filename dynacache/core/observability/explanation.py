@@ -27,6 +27,7 @@ _WRITER_CHANGES_LIMIT = 4_096
 """A writer that is further from every incarnation than this is taken for that of an exited process."""
 _NEVER_WRITTEN = "never written"
 _NOTHING_KNOWN = ("", _NEVER_WRITTEN, "never or long ago")
+_STRONG = "now: the key is in a strong namespace, whose replicas agree by consensus; read it to see its value"
 
 _Report = Mapping[str, Any]
 
@@ -46,6 +47,8 @@ class Explanation:
     unanswered: list[str]
     """The owners without a report."""
     notes: list[str]
+    siblings: int = 0
+    """The most concurrent values that an owner holds, or 0 if none has a conflict."""
 
     @property
     def miss_note(self) -> str:
@@ -56,7 +59,20 @@ class Explanation:
 def explain_key(
     placement: _Report, table: MemberTable, reports: Mapping[str, _Report], errors: Mapping[str, str]
 ) -> Explanation:
-    """Combine the key's "owners" report with each node's "explain" report or error."""
+    """Combine the key's "owners" report with each node's "explain" report or error. A strong key has neither."""
+    if is_strong(placement):
+        owners = list(placement["owners"])
+        return Explanation(
+            placement["partition"],
+            owners,
+            [],
+            rows=(),
+            hints=[],
+            last_miss=None,
+            verdict=_STRONG,
+            unanswered=[],
+            notes=[],
+        )
     names = _actor_names(table, reports)
     write_owners = [node for report in reports.values() for node in report.get("write_owners", ())]
     owners = list(dict.fromkeys([*placement.get("owners", ()), *write_owners]))
@@ -94,7 +110,13 @@ def explain_key(
         verdict=_verdict(owners, reports, names),
         unanswered=[node for node in owners if node not in reports],
         notes=notes,
+        siblings=max((len(_siblings(record)) for record in _records(reports)), default=0),
     )
+
+
+def is_strong(placement: _Report) -> bool:
+    """Return whether an "owners" report is of a key in a strong namespace, which nodes refuse to explain."""
+    return bool(placement.get("strong"))
 
 
 def _has_trace(report: _Report) -> bool:
@@ -118,7 +140,7 @@ def _cells(report: _Report, names: Mapping[str, str]) -> tuple[str, ...]:
     owned = report.get("role") != "not an owner"
     synced_ms = (report.get("last_sync_ms") or 0) if owned else 0
     return (
-        _copy(copy, at_ms),
+        _copy(copy),
         _clock(record.get("context") or {}, names),
         format_timestamp(record.get("updated_ms", 0)),
         expires,
@@ -127,7 +149,7 @@ def _cells(report: _Report, names: Mapping[str, str]) -> tuple[str, ...]:
     )
 
 
-def _copy(copy: _Report, at_ms: int) -> str:
+def _copy(copy: _Report) -> str:
     """Describe what one node stores."""
     record = copy.get("record")
     if record is None:
@@ -141,7 +163,7 @@ def _copy(copy: _Report, at_ms: int) -> str:
     versions = record.get("versions") or []
     kinds = [each["kind"] for each in versions if each["kind"] != "tombstone"]
     if not record.get("found"):
-        return "expired" if record.get("expire_ms") and record["expire_ms"] <= at_ms else "no live value"
+        return f"{_miss_reason(record)}, with a concurrent write" if _has_lost_write(record) else _miss_reason(record)
     size = sum(each.get("payload_bytes", 0) for each in versions)
     if siblings := _siblings(record):
         return f"{len(siblings)} concurrent versions, {size} bytes"
@@ -150,9 +172,24 @@ def _copy(copy: _Report, at_ms: int) -> str:
     return f"{kinds[0] if kinds else 'value'}, {size} bytes"
 
 
+def _miss_reason(record: _Report) -> str:
+    """Return why a record reads as missing. A node of the previous release does not say."""
+    has_tombstone = any(each["kind"] == "tombstone" for each in record.get("versions") or ())
+    return str(record.get("miss_reason") or ("deleted" if has_tombstone else "expired"))
+
+
+def _live_versions(record: _Report) -> list[_Report]:
+    return [each for each in record.get("versions") or () if each["kind"] != "tombstone" and not each.get("expired")]
+
+
+def _has_lost_write(record: _Report) -> bool:
+    """Return whether a record that reads as missing has a value, which a concurrent, later version hides."""
+    return any(each["kind"] == "value" for each in _live_versions(record))
+
+
 def _siblings(record: _Report) -> list[_Report]:
     """Return the versions that conflict. Those of a counter, or of one type of collection, merge instead."""
-    versions = [each for each in record.get("versions") or () if each["kind"] != "tombstone"]
+    versions = _live_versions(record)
     kinds = {each["kind"] for each in versions}
     is_conflict = len(versions) > 1 and "counter" not in kinds and (len(kinds) > 1 or "value" in kinds)
     return versions if is_conflict and record.get("found") else []
@@ -243,6 +280,15 @@ def _winner(siblings: list[_Report], names: Mapping[str, str]) -> str:
     return f"the latest, {names[actor]}:{n}"
 
 
+def _why_missing(records: Mapping[str, _Report]) -> str:
+    """Describe the records of a key, by node, if none has a value. As in a read, the newest one decides."""
+    newest = max(records.values(), key=lambda record: record.get("updated_ms", 0))
+    reason = _miss_reason(newest)
+    nodes = ", ".join(records)
+    text = f"deleted; the tombstone is on {nodes}" if reason == "deleted" else f"{reason} on {nodes}"
+    return f"{text}; a concurrent write lost, because it was earlier" if _has_lost_write(newest) else text
+
+
 def _verdict(owners: list[str], reports: Mapping[str, _Report], names: Mapping[str, str]) -> str:
     """Summarise what a read of these replicas would find."""
     copies = {node: reports[node].get("copy") or {} for node in owners if node in reports}
@@ -270,10 +316,8 @@ def _verdict(owners: list[str], reports: Mapping[str, _Report], names: Mapping[s
         if siblings := _siblings(records[found[0]]):
             return f"now: a conflict of {len(siblings)} siblings; a read returns {_winner(siblings, names)}{tail}"
         return f"now: stored, and identical on all replicas that responded{tail}"
-    if any(record.get("tombstone_age_ms") is not None for record in records.values()):
-        return f"now: deleted; the tombstone is on {', '.join(records)}{tail}"
     if records:
-        return f"now: expired on {', '.join(records)}{tail}"
+        return f"now: {_why_missing(records)}{tail}"
     evicted = [node for node, copy in copies.items() if copy.get("evicted")]
     if evicted:
         return f"now: evicted on {', '.join(evicted)}{tail}"

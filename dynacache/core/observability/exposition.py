@@ -154,6 +154,7 @@ DEFINITIONS: Final = {
     "http_responses_total": Definition("HTTP responses.", ("code",)),
     "requests_total": Definition("Requests that clients sent to this node.", ("operation",)),
     "errors_total": Definition("Errors that this node's clients got.", ("error",)),
+    "refused_commands_total": Definition("Redis commands that were unknown, unsupported or invalid.", ("command",)),
     "misses_total": Definition("Reads that found no value.", ("reason",)),
     "request_duration_seconds": Definition(
         "Time from reading a request to writing its reply. Sampled under load.", ("operation",)
@@ -211,6 +212,7 @@ def _requests(scrape: Scrape) -> Iterator[Metric]:
     requests = scrape.meter.requests()
     yield _family("requests_total", requests)
     yield _family("errors_total", dict.fromkeys(_USUAL_ERRORS, 0) | dict(meter.errors))
+    yield _family("refused_commands_total", scrape.refused_commands)
     yield _family("misses_total", scrape.misses)
     duration = DEFINITIONS["request_duration_seconds"]
     histogram = HistogramMetricFamily("dynacache_request_duration_seconds", duration.help, labels=duration.labels)

@@ -39,6 +39,7 @@ class Scrape:
     outcomes: Counter[tuple[str, str]]
     """By namespace label and outcome."""
     misses: Mapping[str, int]
+    refused_commands: Mapping[str, int]
     namespace_entries: Mapping[str, int]
     namespace_bytes: Mapping[str, int]
     alerts: Sequence[Mapping[str, Any]]

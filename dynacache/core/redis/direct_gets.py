@@ -56,8 +56,8 @@ class DirectGets:
     """Takes the slot, words, flags and payloads of an ``MGET`` with a key that is unanswered or not raw."""
     start_script: Callable[[int, Script[Any]], None]
     """Takes the slot and script of an ``MGET`` whose other keys are gathered."""
-    start_plan: Callable[[int, bytes, Plan], None] = lambda slot, name, plan: None
-    """Takes the slot, name and plan of a collection's read that needs a turn."""
+    start_plan: Callable[[int, Sequence[bytes], Plan], None] = lambda slot, words, plan: None
+    """Takes the slot, words and plan of a collection's read that needs a turn."""
     read: Callable[[Message], Message | None] = lambda request: None
     """Returns the node's reply to a read, or None if it needs a turn."""
     _gathered: GatheredGets = attrs.field(init=False)
@@ -145,7 +145,7 @@ class DirectGets:
             reply = self.read(plan.requests[0]) if is_one_call and plan.fallback is None else None
             if reply is None:
                 client.time_command(slot, words)
-                self.start_plan(slot, words[0], plan)
+                self.start_plan(slot, words, plan)
                 break
             slots.write(slot, encode(plan.outcome((reply,)), client.protocol))
         return slots.next - first

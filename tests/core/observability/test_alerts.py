@@ -32,6 +32,17 @@ def test_lasting_trouble_is_raised_once_and_cleared_and_a_spike_is_not(name, nod
     assert watched.alerts.raised() == []
 
 
+def test_failed_probes_raise_nothing_after_the_network_has_healed():
+    watched = Watched()
+    assert watched.run(40) + watched.run(55, probes_failed=1) + watched.run(100) == []
+
+
+def test_occasional_failed_probes_raise_one_lasting_alert():
+    watched = Watched()
+    events = [event for _ in range(30) for event in watched.run(1, probes_failed=1) + watched.run(6)]
+    assert events == [("alert.raised", "NetworkTrouble", "n1")]
+
+
 def test_a_dead_member_is_raised_within_seconds():
     watched = Watched()
     assert watched.run(2, down={"n2": "dead"}) == []

@@ -392,6 +392,8 @@ def check_what_both_sides_wrote(page):
         return any("a conflict of 2 siblings; a read returns the latest" in each for each in page.texts(".verdict"))
 
     until(conflict_is_named, 60, "the owners have both siblings", 0.5)
+    look_up_key(page, "color", "#read")
+    page.wait_for("#lookup-result", "blue", "the latest of 2 siblings")
 
 
 @pytest.mark.timeout(400)
@@ -407,7 +409,8 @@ def test_charts_and_lookups_through_a_partition_its_healing_and_a_restart(page, 
     page.driver.get(web.url)
     page.wait_for("#ring", "4/4")
     until(lambda: missing()[-1:] == [0], 60, "all nodes have a history", 0.5)
-    earlier_bands = int(any(missing()))  # the nodes did not start at once
+    earlier_gaps = int(any(missing()))  # the nodes did not start at once
+    assert page.texts("#memory .plot .lacking") == [], "no node is away while the cluster is founded"
     assert ask(n1.redis_port, "SET", "color", "red") == "+OK"
     until(lambda: missing()[-3:] == [0] * 3, 60, "there is a past without a fault", 0.5)
     assert main(["demo", "partition", "n1,n2", "n3,n4"]) == 0
@@ -445,7 +448,10 @@ def test_charts_and_lookups_through_a_partition_its_healing_and_a_restart(page, 
 
     until(has_answering_members_only, 60, "all nodes answer", 0.1)
     page.wait_for("#ring", "4/4")
-    until(lambda: len(page.texts("#memory .plot .lacking")) <= earlier_bands, 60, "the other side's history fills in")
+    until(lambda: len(page.texts("#memory .plot .partial")) <= earlier_gaps, 60, "the other side's history fills in")
+    assert page.texts("#memory .plot .lacking"), "the band stays"
+    page.driver.refresh()
+    page.wait_for("#memory .legend", "A node was away")
     check_what_both_sides_wrote(page)
 
     assert main(["demo", "kill", "n3", "n4"]) == main(["demo", "start", "n3", "n4"]) == 0
@@ -521,3 +527,60 @@ def test_refused_commands_and_a_colocated_database_are_shown(page, nodes, capsys
 
         until(is_shown, 60, "the errors are shown", 0.2)
     page.wait_for("#alerts .warning", "errors_total")
+    page.wait_for("#alerts .info", "2 Redis commands were refused", "XADD")
+    with Link(port_of(node)) as link:
+        link(b"<img/src/onerror=alert(1)>", "private")
+    page.press("#refusals", Keys.ENTER)
+    page.wait_for("#alerts .info", "XADD was refused: Streams are not supported", f"from {HOST}:")
+    page.wait_for("#alerts .info", "Command refused", "<IMG/SRC/ONERROR")
+    assert page.driver.execute_script("return document.querySelector('main img')") is None
+
+
+def test_lookups_of_strong_misplaced_and_long_keys_raise_nothing(page, nodes):
+    (node,) = nodes.found(free_ports(1), "--http-port", "0", "--resp-port", "0")
+    server = ("--server", f"{HOST}:{node.port}")
+    assert main(["namespaces", "set", "orders", "--mode", "strong", *server]) == 0
+    assert main(["set", "job", "agreed", "--namespace", "orders", *server]) == 0
+    assert ask(port_of(node), "SET", "job", "plain") == "+OK"
+    web = Web.of(node)
+    page.driver.get(web.url)
+    page.wait_for("#memory", "The limit is the room for entries")
+    for namespace, button, expected in (
+        ("orders", "#explain", "in a strong namespace"),
+        ("orders", "#read", "agreed"),
+        ("0", "#explain", "its keys are in the default namespace"),
+        (".", "#read", "plain"),
+        ("0", "#read", "its keys are in the default namespace"),
+    ):
+        page["#namespace"].clear()
+        page["#namespace"].send_keys(namespace)
+        look_up_key(page, "job", button)
+        page.wait_for("#lookup-result", expected)
+        assert "did not answer" not in page.texts("#lookup-result")[0]
+    assert not re.search(r"^dynacache_errors_total\S* [1-9]", web("GET", "/metrics").body.decode(), re.MULTILINE)
+    page.driver.execute_script("document.querySelector('#key').value = 'k'.repeat(1025)")
+    page["#read"].click()
+    page.wait_for("#lookup-result .critical", "1025")
+    assert node.report("statistics")["request_size_refusals"] == 0
+
+
+def test_a_node_that_is_starting_blames_no_peer(page, nodes):
+    first, _ = nodes.found(free_ports(2), "--http-port", "0")
+    web = Web.of(first)
+    page.driver.get(web.url)
+    page.wait_for("#health", "Healthy")
+    snapshot = web("GET", "/api/v1/cluster").json
+    own, peer = snapshot["members"]
+    unreached = {"state": "suspect", "ready": False, "metrics": None, "awaited": True}
+    starting = snapshot | {"starting": True, "members": [own | {"ready": False}, peer | unreached]}
+    script = """
+        const [snapshot, done] = arguments;
+        import(new URL("alerts.js", document.querySelector("script[type=module]").src)).then((alerts) => {
+            alerts.showAlerts(snapshot);
+            done([alerts.healthOf(snapshot).label, document.querySelector("#alerts").textContent]);
+        });
+    """
+    health, notices = page.driver.execute_async_script(script, starting)
+    assert health == "Starting"
+    assert notices.startswith("This node is starting")
+    assert "Trouble" not in notices

@@ -14,6 +14,7 @@ from dynacache.common.versioning import kernel
 from dynacache.common.versioning.actors import FLOOR, Actor, process_of
 from dynacache.common.versioning.hybrid_clock import milliseconds
 from dynacache.common.versioning.layout import decode
+from dynacache.core.coordinator.read.reply import tombstone_reason
 from dynacache.core.datatypes.reading import read
 from dynacache.core.node.health.clock_watch import ClockWatch
 from dynacache.core.node.peers.members import Members
@@ -80,6 +81,14 @@ class Explainer:
             cause = markers.cause_of(key, record)
         return None if cause is None else describe_marker(cause)
 
+    def _miss_reason(self, partition: int, key: bytes, record: bytes) -> dict[str, str]:
+        """Return the reason that a read of this record would give, if it would miss."""
+        view = read(record, self.turn.now_ms)
+        if view.found:
+            return {}
+        reason = tombstone_reason(self.engine, partition, key, view) if view.tombstone else MissReason.EXPIRED
+        return {"miss_reason": reason.name.lower()}
+
     def _describe_hint(self, target: NodeId, hint: Hint) -> dict[str, Any]:
         return {
             "target": target,
@@ -115,6 +124,7 @@ class Explainer:
                     "kind": _kind_name(version),
                     "time_ms": milliseconds(version.time),
                     "expire_ms": version.expire_ms,
+                    "expired": 0 < version.expire_ms <= now_ms,
                     "payload_bytes": len(version.payload),
                 }
                 for (actor, counter), version in newest_first
@@ -133,7 +143,7 @@ class Explainer:
         """Return what this node's store holds of the key, or why it holds nothing."""
         record = self.engine.peek(partition, key)
         if record is not None:
-            return {"held": True, "record": self._describe(record)}
+            return {"held": True, "record": self._describe(record) | self._miss_reason(partition, key, record)}
         evicted = self.engine.absence.missing(partition, key) or 0
         before = self.engine.absence.superseded_before(partition, key) or 0
         return {

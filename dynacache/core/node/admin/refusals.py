@@ -17,6 +17,7 @@ from dynacache.common.wire.messages import USER_KEY_LIMIT_BYTES
 from dynacache.core.metadata.namespaces import Namespaces
 from dynacache.core.observability.conditions import database_of
 from dynacache.core.observability.limits import remedy_for
+from dynacache.core.observability.refused_commands import RefusedCommands
 from dynacache.core.runtime.cluster_view import ClusterView
 from dynacache.core.runtime.turn import Turn
 from dynacache.core.security.grants import Grant
@@ -70,6 +71,7 @@ class Refusals:
     engine: Engine
     body_limit_bytes: int
     """That of HTTP requests."""
+    commands: RefusedCommands = attrs.field(factory=RefusedCommands, init=False)
     _tallies: defaultdict[Limit, dict[_Subject, _Tally]] = attrs.field(factory=lambda: defaultdict(dict))
 
     def add(self, limit: Limit, namespace: str | None, key: bytes = b"") -> None:
@@ -101,7 +103,8 @@ class Refusals:
             for limit, subject, tally in self._current()
             if subject.is_visible_to(grant)
         ]
-        return {"limits": rows}
+        may_see_commands = grant is None or grant.is_unlimited
+        return {"limits": rows, "refused_commands": self.commands.report(self.turn.now_s) if may_see_commands else []}
 
     def statistics(self) -> dict[str, int]:
         """Return the gauges."""

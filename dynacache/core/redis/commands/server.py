@@ -15,6 +15,7 @@ from dynacache.core.redis.descriptions import describe, families, named_keys
 from dynacache.core.redis.mapping import DATABASES, namespace_of_database
 from dynacache.core.redis.plans import Ask, Script
 from dynacache.core.redis.replies import OK, CommandError, Encoded, Reply, Text, encode, shown
+from dynacache.core.redis.statistics import command_statistics
 from dynacache.core.redis.table import COMMANDS, NO_KEYS, WRITE, Group
 
 command = Group("Server", NO_KEYS)
@@ -60,7 +61,9 @@ def _info(client: Client, *sections: bytes) -> Text:
     wants_all = not wanted or wanted & {b"all", b"default", b"everything"}
     host = client.shared.host
     information = host.information(client.namespace)
-    if not wanted & {b"all", b"everything", b"commandstats"}:
+    if wanted & {b"all", b"everything", b"commandstats"}:
+        _add_refusals(client, information.setdefault("Commandstats", {}))
+    else:
         information.pop("Commandstats", None)
     if client.is_cluster:
         information["Server"] |= {"redis_mode": "cluster", "tcp_port": host.slot_map().own.port}
@@ -73,6 +76,15 @@ def _info(client: Client, *sections: bytes) -> Text:
         if wants_all or name.lower().encode() in wanted
     ]
     return Text("\r\n".join(parts))
+
+
+def _add_refusals(client: Client, fields: dict[str, object]) -> None:
+    """A token learns nothing of other clients. Exporters read fields by position, so all of Redis's come first."""
+    for tally in client.shared.host.refused_commands():
+        name = f"cmdstat_{tally.last.command.lower()}"
+        calls = fields.get(name, command_statistics(tally.total))
+        last_client = "" if client.token_id else f",last_client={tally.last.address}"
+        fields[name] = f"{calls},rejected_calls={tally.total},failed_calls=0{last_client}"
 
 
 def _info_section(name: str, fields: dict[str, object]) -> str:

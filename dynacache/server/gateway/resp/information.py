@@ -9,6 +9,7 @@
   writes, only ``GETEX`` counts. ``evicted_keys`` and ``expired_keys`` are counted at each replica.
 - The byte counters of the network include native clients and other nodes.
 - ``commandstats`` counts calls, including refused ones. A subcommand counts as its command. Its times are always 0.
+  A refused command or subcommand also has ``rejected_calls``, ``failed_calls`` (always 0) and ``last_client``.
 
 Fields about Redis's allocator, latency, RDB files and replication offsets are absent.
 """
@@ -28,6 +29,7 @@ from dynacache.common.wire.limits import STRONG_VALUE_LIMIT_BYTES
 from dynacache.core.observability.slow_log import ENTRIES_LIMIT
 from dynacache.core.redis.client import Shared
 from dynacache.core.redis.mapping import DATABASES
+from dynacache.core.redis.statistics import command_statistics
 from dynacache.server.gateway.resp.connections import RespListener
 from dynacache.server.memory import ResidentMemory
 from dynacache.server.server import Server
@@ -35,8 +37,6 @@ from dynacache.server.server import Server
 Fields = dict[str, object]
 
 _DAY_S: Final = 86_400
-_NO_TIMES: Final = "usec=0,usec_per_call=0.00"
-"""Commands are not timed by name. Without these fields, redis_exporter drops the calls and Datadog's check raises."""
 _REDIS_POLICIES: Final = {"noeviction": "noeviction", "s3fifo": "allkeys-lru"}
 """The others are ``allkeys-`` and their name. None is ``volatile-``, because each can evict a key without a TTL."""
 
@@ -103,7 +103,7 @@ class Information:
             "Stats": self._traffic() | self._activity(namespace) | self._tracking(),
             "Replication": {"role": "master", "connected_slaves": 0},
             "CPU": {"used_cpu_sys": f"{times.system:.6f}", "used_cpu_user": f"{times.user:.6f}"},
-            "Commandstats": {f"cmdstat_{name}": f"calls={count},{_NO_TIMES}" for name, count in calls.items()},
+            "Commandstats": {f"cmdstat_{name}": command_statistics(count) for name, count in calls.items()},
             "Cluster": {"cluster_enabled": 0},
         }
 

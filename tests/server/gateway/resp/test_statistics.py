@@ -5,6 +5,7 @@ import urllib.request
 
 import pytest
 import redis
+from prometheus_client.parser import text_string_to_metric_families
 
 import dynacache
 from dynacache.cli import main
@@ -121,3 +122,25 @@ def test_commands_are_counted_on_every_path(ports):
         assert "cmdstat_get" not in client.info()
         # Monitoring agents read these fields by position, or require them by name.
         assert list(client.info("commandstats")["cmdstat_get"]) == ["calls", "usec", "usec_per_call"]
+
+
+def test_a_refused_command_is_named_everywhere_but_its_client_not_to_a_token(ports, capsys, monkeypatch):
+    native, resp, http = ports
+    with redis.Redis(HOST, resp, password=SECRET) as operator, redis.Redis(HOST, resp, password=TOKEN) as shop:
+        for word in (b"XADD", b"XADD", b'"\x1b\xff'):
+            with pytest.raises(redis.ResponseError):
+                operator.execute_command(word, "private")
+        address = operator.client_info()["addr"]
+        row = operator.info("commandstats")["cmdstat_xadd"]
+        assert (row["calls"], row["rejected_calls"], row["last_client"]) == (2, 2, address)
+        assert "last_client" not in shop.info("commandstats")["cmdstat_xadd"]
+    request = urllib.request.Request(f"http://{HOST}:{http}/metrics", headers={"Authorization": f"Bearer {SECRET}"})
+    with urllib.request.urlopen(request, timeout=30) as response:
+        families = {each.name: each for each in text_string_to_metric_families(response.read().decode())}
+    counts = {each.labels["command"]: each.value for each in families["dynacache_refused_commands"].samples}
+    assert (counts["XADD"], counts[r'"\x1b\xff']) == (2, 1)
+    for secret in (SECRET, TOKEN):
+        monkeypatch.setenv("DYNACACHE_SECRET", secret)
+        assert main(["cluster", "status", "--server", f"{HOST}:{native}"]) == 0
+        printed = capsys.readouterr().out
+        assert ("`XADD` was refused: Streams are not" in printed) == (address in printed) == (secret == SECRET)

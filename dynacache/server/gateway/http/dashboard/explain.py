@@ -3,7 +3,7 @@
 from typing import Final
 
 from dynacache.common.namespaces.names import DEFAULT, ZERO, qualify
-from dynacache.core.observability.explanation import COLUMNS, explain_key
+from dynacache.core.observability.explanation import COLUMNS, explain_key, is_strong
 from dynacache.core.security.rules import NO_KEYS, READ, Rule
 from dynacache.server.gateway.http.api.arguments import COMMON, KEY, read_arguments
 from dynacache.server.gateway.http.api.operations import json_content, object_schema
@@ -14,7 +14,11 @@ from dynacache.server.gateway.http.messages import Request, Response, json_respo
 from dynacache.server.gateway.http.steps import Steps
 
 _FIELDS: Final = {"key": KEY, "namespace": COMMON["namespace"]}
-_WHERE_KEYS_ARE: Final = "This is the default namespace. Redis database 0 is colocated, so its keys are in namespace 0."
+_WHERE_KEYS_ARE: Final = {
+    DEFAULT: "This is the default namespace. Redis database 0 is colocated, so its keys are in namespace 0.",
+    ZERO: "Redis database 0 is not colocated, so its keys are in the default namespace. Leave the namespace empty.",
+}
+"""By the namespace that was asked for, if Redis database 0 is the other one."""
 
 
 def _explain(gateway: Gateway, request: Request) -> Steps[Response]:
@@ -24,11 +28,11 @@ def _explain(gateway: Gateway, request: Request) -> Steps[Response]:
 
 
 async def _explained(gateway: Gateway, key: bytes, namespace: str) -> Response:
-    members = present_members(gateway.node.reports.status())
     placement = await gateway.client.namespace(namespace).owners(key)
-    reports, errors = await ask_members(gateway, members, "explain", qualify(namespace, key))
+    asked = [] if is_strong(placement) else present_members(gateway.node.reports.status())
+    reports, errors = await ask_members(gateway, asked, "explain", qualify(namespace, key))
     found = explain_key(placement, gateway.node.members.table, dict(sorted(reports.items())), errors)
-    is_elsewhere = namespace == DEFAULT and gateway.node.namespaces.database_zero == ZERO
+    is_elsewhere = namespace != gateway.node.namespaces.database_zero
     return json_response(
         {
             "key": key_to_json(key),
@@ -37,8 +41,9 @@ async def _explained(gateway: Gateway, key: bytes, namespace: str) -> Response:
             "unanswered": found.unanswered if reports else [],  # this node always answers, unless it refuses the key
             "verdict": found.verdict,
             "replicas": [dict(zip(COLUMNS, row, strict=True)) for row in found.rows],
-            "notes": [*found.notes, found.miss_note],
-            "namespace_note": _WHERE_KEYS_ARE if is_elsewhere else None,
+            "siblings": found.siblings,
+            "notes": [] if is_strong(placement) else [*found.notes, found.miss_note],
+            "namespace_note": _WHERE_KEYS_ARE.get(namespace) if is_elsewhere else None,
         }
     )
 
@@ -52,6 +57,7 @@ _SCHEMA: Final = object_schema(
         "unanswered": {"type": "array", "items": _TEXT, "description": "The owners that did not answer."},
         "verdict": _TEXT,
         "replicas": {"type": "array", "items": object_schema(dict.fromkeys(COLUMNS, _TEXT))},
+        "siblings": {"type": "integer", "description": "The number of concurrent values, or 0 without a conflict."},
         "notes": {"type": "array", "items": _TEXT},
         "namespace_note": {"type": ["string", "null"], "description": "Where Redis's keys are, if not here."},
     }

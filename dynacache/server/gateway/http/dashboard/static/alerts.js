@@ -5,6 +5,7 @@ import { duration, plural } from "./format.js";
 import { hasMetricsOff, stateOf } from "./nodes.js";
 
 const LIMITS_SHOWN = 5;
+const COMMANDS_SHOWN = 5;
 const TROUBLED_SHOWN = 5;
 const LIMIT_TITLES = {
   collection_nearly_full: "Collection nearly full",
@@ -25,11 +26,13 @@ const ABSENCES = new Map([
 const TROUBLE = ["critical", "warning"];
 
 const names = new Intl.ListFormat("en");
-let areLimitsOpen = false;
+/** The ids of the buttons whose details are shown. */
+const opened = new Set();
 let latest;
 
 /** An alert waits until its condition has lasted, so a node can be in trouble without one. Sizes say nothing of it. */
-function troubledWithoutAlert({ machine_alerts: alerts, members }) {
+function troubledWithoutAlert({ machine_alerts: alerts, members, starting }) {
+  if (starting) return [];
   const named = new Set(alerts.filter((alert) => alert.name !== "SizeLimit").flatMap((alert) => alert.nodes));
   return members.filter((member) => TROUBLE.includes(stateOf(member).tone) && !named.has(member.node));
 }
@@ -38,7 +41,8 @@ function troubledWithoutAlert({ machine_alerts: alerts, members }) {
 const failsMost = ({ totals }) => totals.errors_per_s >= 1 && 2 * totals.errors_per_s > totals.requests_per_s;
 
 export function healthOf(snapshot) {
-  const { machine_alerts: alerts, members } = snapshot;
+  const { machine_alerts: alerts, members, starting } = snapshot;
+  if (starting && !alerts.length) return { tone: "info", label: "Starting" };
   const tones = [...alerts.map((alert) => alert.severity), ...members.map((member) => stateOf(member).tone)];
   const tone = TROUBLE.find((each) => tones.includes(each));
   if (!tone && failsMost(snapshot)) return { tone: "warning", label: "Most requests fail" };
@@ -98,8 +102,25 @@ function limitNotices(limits) {
     html("p", { class: "notice warning" },
       html("strong", {}, `${limits.length} limits were met`),
       html("span", {}, titles.join(" · ")),
-      html("button", { id: "limits", "aria-expanded": areLimitsOpen }, "Details")),
-    ...(areLimitsOpen ? notices : []),
+      html("button", { id: "limits", "aria-expanded": opened.has("limits") }, "Details")),
+    ...(opened.has("limits") ? notices : []),
+  ];
+}
+
+/** Refused commands are the callers' errors, so they raise no alert. Several share one notice until it is opened. */
+function refusalNotices(refused) {
+  const shown = refused.slice(0, COMMANDS_SHOWN);
+  const notices = shown.map(({ summary }) =>
+    html("p", { class: "notice info" }, html("strong", {}, "Command refused"), sentenceOf(summary)));
+  if (refused.length < 2) return notices;
+  const commands = shown.map(({ command }, index) => [index > 0 && " · ", html("code", {}, command)]);
+  return [
+    html("p", { class: "notice info" },
+      html("strong", {}, `${refused.length} Redis commands were refused`),
+      html("span", {}, commands,
+        refused.length > shown.length && [" · more in ", html("code", {}, "dynacache cluster status")]),
+      html("button", { id: "refusals", "aria-expanded": opened.has("refusals") }, "Details")),
+    ...(opened.has("refusals") ? notices : []),
   ];
 }
 
@@ -118,6 +139,11 @@ export function showAlerts(snapshot) {
   const shown = alerts.filter((alert) => alert.name !== "SizeLimit" || !limits.length);
   const groups = Map.groupBy(shown, (alert) => absenceOf(alert) || alert.name);
   const notices = [...groups.values()].map((same) => alertNotice(same, timestamp));
+  if (snapshot.starting) {
+    notices.push(html("p", { class: "notice info" },
+      html("strong", {}, "This node is starting"),
+      html("span", {}, "It may not have reached the other nodes yet.")));
+  }
   const troubled = troubledWithoutAlert(snapshot);
   if (troubled.length) notices.push(troubleNotice(troubled));
   if (failsMost(snapshot)) {
@@ -132,11 +158,13 @@ export function showAlerts(snapshot) {
       html("strong", {}, `Metrics are off on ${plural(unmeasured, "node")}`),
       html("span", {}, "Totals and alerts leave out nodes that have observability.metrics = false.")));
   }
-  render(byId("alerts"), notices.length ? notices : html("p", { class: "notice good" }, "No active alerts"));
+  render(byId("alerts"),
+    notices.length ? notices : html("p", { class: "notice good" }, "No active alerts"),
+    refusalNotices(snapshot.refused_commands));
 }
 
 byId("alerts").addEventListener("click", ({ target }) => {
-  if (target.id !== "limits") return;
-  areLimitsOpen = !areLimitsOpen;
+  if (!target.matches("button")) return;
+  if (!opened.delete(target.id)) opened.add(target.id);
   showAlerts(latest);
 });

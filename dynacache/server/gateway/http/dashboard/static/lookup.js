@@ -7,6 +7,8 @@ import { memberLines, valueOf } from "./values.js";
 
 const VALUE_CHARACTERS = 10000;
 const MEMBER_CHARACTERS = 400;
+/** How the command line and the metrics write it. */
+const DEFAULT_NAMESPACE = [".", "(default)"];
 const COLLECTIONS = {
   set: ["A set of", "member"],
   hash: ["A hash of", "field"],
@@ -58,7 +60,8 @@ async function explanation(key, query) {
     heading(key, `partition ${answer.partition}`),
     html("p", { class: "verdict" }, sentence(answer.verdict)),
     namespaceNote(answer),
-    html("div", { class: "scroll" }, table(Object.values(COLUMNS), answer.replicas.map(cells))),
+    answer.replicas.length > 0
+      && html("div", { class: "scroll" }, table(Object.values(COLUMNS), answer.replicas.map(cells))),
     answer.notes.map((note) => html("p", { class: "muted" }, note)),
   ];
 }
@@ -89,26 +92,28 @@ async function collection(type, query) {
 }
 
 /** A reason is only what the owners that answered know. */
-async function miss(reason, query) {
-  const answer = await get(`explain?${query}`);
+function miss(reason, answer) {
   let verdict = html("p", { class: "verdict" }, `No value: ${reason.replaceAll("_", " ")}`);
   if (answer.unanswered.length) verdict = silence(answer, "No value was found, but the", "the key may have one");
   else if (DOUBTS[reason]) verdict = html("p", { class: "notice warning" }, DOUBTS[reason]);
   return [verdict, namespaceNote(answer)];
 }
 
+/** The explanation comes first, because it refuses a key that is too long without raising an alert. */
 async function value(key, query) {
+  const answer = await get(`explain?${query}`);
   let entry;
   try {
     entry = await get(`cache?${query}`, exactNumbers);
   } catch (error) {
     if (!error.problem?.reason) throw error;
-    return [heading(key, "miss"), await miss(error.problem.reason, query)];
+    return [heading(key, "miss"), miss(error.problem.reason, answer)];
   }
-  const answer = await get(`explain?${query}`);
   return [
     heading(key, "hit"),
     answer.unanswered.length > 0 && silence(answer, "The", "this value may be outdated"),
+    answer.siblings > 0 && html("p", { class: "notice info" },
+      `This is the latest of ${answer.siblings} siblings, which were written concurrently. Explain lists them.`),
     entry.type ? await collection(entry.type, query) : plainValue(entry),
     html("dl", { class: "facts" }, facts({
       TTL: entry.ttl === null ? "none" : duration(entry.ttl),
@@ -121,7 +126,9 @@ async function value(key, query) {
 async function lookUp(view) {
   const turn = ++latest;
   const key = keyInput.value;
-  const query = `key=${keyParameter(key)}&${new URLSearchParams({ namespace: namespaceInput.value.trim() })}`;
+  const typed = namespaceInput.value.trim();
+  const namespace = DEFAULT_NAMESPACE.includes(typed) ? "" : typed;
+  const query = `key=${keyParameter(key)}&${new URLSearchParams({ namespace })}`;
   result.ariaBusy = true;
   const content = await view(key, query).catch((error) => {
     if (!(error instanceof ApiError)) throw error;

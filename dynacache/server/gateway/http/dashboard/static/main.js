@@ -5,7 +5,7 @@ import { ApiError, forgetSecret, get, hasSecret, setSecret } from "./api.js";
 import { badge, byId, html, render } from "./dom.js";
 import { clock, sentence } from "./format.js";
 import { showHotKeys } from "./hot.js";
-import { isUncounted, showNodes } from "./nodes.js";
+import { isAway, isUncounted, showNodes } from "./nodes.js";
 import { drawTrends, mergeHistory, showTotals, wantsHistory } from "./trends.js";
 
 const INTERVAL_MS = 1000;
@@ -37,7 +37,7 @@ function showCluster(snapshot) {
   showAlerts(snapshot);
   const totals = snapshot.members.some((member) => member.metrics) ? snapshot.totals : NO_TOTALS;
   const running = snapshot.members.filter((member) => member.state !== "left");
-  showTotals(totals, running.length - running.filter(isUncounted).length, running.length);
+  showTotals(totals, running.length - running.filter(isUncounted).length, running.length, running.some(isAway));
   showNodes(snapshot);
   showHotKeys(snapshot.hot_keys);
 }

@@ -18,6 +18,9 @@ const isUp = (member) => member.metrics !== null || hasMetricsOff(member);
 /** Whether the totals lack a member that may be serving requests. One that seems dead may be behind a partition. */
 export const isUncounted = (member) => !isUp(member) && member.state !== "left";
 
+/** Whether a member is suspected or taken for dead. One that this node has yet to connect to is not. */
+export const isAway = (member) => isUncounted(member) && member.state !== "alive" && !member.awaited;
+
 const sum = (members, field) => members.reduce((total, member) => total + (member[field] ?? 0), 0);
 const rank = (state) => WORST_FIRST.indexOf(state.tone);
 const isTroubled = (group) => ["critical", "warning"].includes(group.state.tone);
@@ -33,6 +36,7 @@ export function stateOf(member) {
   }
   if (member.state === "dead") return { tone: "critical", label: "Down" };
   if (member.state === "left") return { tone: "warning", label: "Stopped" };
+  if (member.awaited) return { tone: "info", label: "Connecting" };
   if (isolated) return { tone: "critical", label: "Isolated" };
   if (hidden) return { tone: "warning", label: "Broken link", reporters: hidden };
   if (silent) return { tone: "warning", label: "Silent", reporters: silent };

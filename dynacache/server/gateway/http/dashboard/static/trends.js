@@ -42,6 +42,7 @@ const CARDS = {
   memory: {
     headline: (totals) => [bytes(totals.memory_used_bytes), `of ${bytes(totals.memory_limit_bytes)}`],
     series: [{ name: "Used by all stores", color: "color-2", value: (totals) => totals.memory_used_bytes }],
+    note: "The limit is the room for entries. With --memory, it is what the processes leave free, so it varies.",
     ticks: binaryTicks,
     format: bytes,
   },
@@ -74,6 +75,7 @@ const cards = Object.entries(CARDS).map(([id, card]) => ({
   chart: new Chart(byId(id), card),
   details: card.details && byId(id).appendChild(html("dl", { class: "facts" })),
 }));
+for (const [id, { note }] of Object.entries(CARDS)) if (note) byId(id).append(html("p", { class: "muted" }, note));
 
 /** Draw the selected range, or a shorter one that holds the whole history of a young cluster. */
 export function drawTrends() {
@@ -96,10 +98,14 @@ export function mergeHistory(past) {
   const gapMs = GAP_MS + intervalMs;
   for (const { timestamp, totals, missing_nodes: missing, absent_nodes: absent } of past.samples) {
     const isPartial = missing > 0;
-    const sample = { time: Date.parse(timestamp) + aheadMs, totals, gapMs, isPartial, isFault: isPartial && absent > 0 };
+    const sample = { time: Date.parse(timestamp) + aheadMs, totals, gapMs, isPartial, isFault: absent > 0 };
     const isCovered = (each) => isWithin(each, sample, intervalMs / 2);
-    if (!isPartial) history = history.filter((each) => !(each.isPartial && isCovered(each)));
+    if (!isPartial) {
+      sample.isFault ||= history.some((each) => each.isFault && isCovered(each));
+      history = history.filter((each) => !(each.isPartial && isCovered(each)));
+    }
     if (!history.some(isCovered)) history.push(sample);
+    else if (sample.isFault) history.findLast(isCovered).isFault = true;
   }
   history.sort((one, other) => one.time - other.time);
   isHistoryDue = false;
@@ -107,14 +113,14 @@ export function mergeHistory(past) {
 
 const isWithin = (one, other, ms) => Math.abs(one.time - other.time) <= ms;
 
-/** The totals are those of `counted` nodes, and `running` nodes may be serving. */
-export function showTotals(totals, counted, running) {
+/** The totals are those of `counted` nodes, and `running` nodes may be serving. `isFault`: one of them is away. */
+export function showTotals(totals, counted, running, isFault) {
   const isPartial = counted < running;
   const time = Date.now();
   if (!history.length || time - history.at(-1).time > GAP_MS) isHistoryDue = true;
   if (isPartial) completeAt = time + RECORDED_MS;
   if (time >= completeAt) [isHistoryDue, completeAt] = [true, Infinity];
-  history.push({ time, totals, gapMs: GAP_MS, isPartial, isFault: isPartial });
+  history.push({ time, totals, gapMs: GAP_MS, isPartial, isFault });
   while (history[0].time < Date.now() - HISTORY_MS) history.shift();
   for (const { card, headline, details } of cards) {
     const [figure, caption] = card.headline(totals);
