@@ -48,6 +48,8 @@ class History:
     """What the cluster still had to do when the wait for it ended."""
     had_hot_keys: bool = False
     trace: str = ""
+    zero_s: float = 0.0
+    """The world's time when the load began."""
     ring_changes: Sequence[RingChange] = ()
     warnings: Sequence[str] = ()
     """About faults that probably do not test what the file means."""

@@ -166,6 +166,7 @@ class _Stage:
             unfinished,
             self._had_hot_keys,
             trace=world.recorder.digest(),
+            zero_s=self._start_s,
             ring_changes=ring_changes(self._scenario, world.recorder.notes, self._start_s),
             warnings=[*self._low_limits(), *self._delayed_stops()],
             recording=recording,

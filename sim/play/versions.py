@@ -116,7 +116,7 @@ def concurrent_results(history: History, agreement: Agreement) -> set[tuple[str,
     found = set()
     for change in agreement.changes:
         if change.key in keys and len(change.state.dots) > 1:
-            now_ms = WallClock().now_ms(change.at_s)
+            now_ms = WallClock().now_ms(history.zero_s + change.at_s)
             versions = (each for each in change.state.dots.values() if not 0 < each.expire_ms <= now_ms)
             held = {(change.key, payload_of(each)) for each in versions if each.kind == REGISTER}
             found |= held if len(held) > 1 else set()
