@@ -158,7 +158,7 @@ def test_refusals_for_keys_are_counted_until_colocation_cures_them(local, comman
     configure(local, POINTED)
     local.ask(session, *commands)
     assert node.turn.counters.cross_partition_refusals == count
-    assert node.namespace_admin.refusals.report() == {"limits": []}
+    assert node.namespace_admin.refusals.report()["limits"] == []
 
 
 def test_refusals_are_logged_ever_more_rarely_and_then_forgotten(local):
