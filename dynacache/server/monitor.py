@@ -176,7 +176,7 @@ class Monitor:
         ]
         silent = {entry.node_id: entry.zone for entry in unlinked if entry.state is not MemberState.OUTSIDE}
         self._met = {name for name in liveness if name in self._met or name not in silent}
-        values["members_away"] = sum(liveness[name] in ("suspect", "dead") for name in silent if name in self._met)
+        values["members_away"] = sum(liveness[name] != "alive" for name in silent if name in self._met)
         return Reading(
             monotonic_now(),
             values,

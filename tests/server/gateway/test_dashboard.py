@@ -219,6 +219,9 @@ def test_a_node_in_trouble_is_named_before_its_alert_and_above_notices_about_siz
     second.terminate()
     page.wait_for("#alerts :first-child", "Trouble on 1 node", f"{second.port} (stopped)")
     page.wait_for("#health", "Degraded")
+    page.wait_for("#memory .legend", "A node was away")
+    history = "/api/v1/cluster/history"
+    until(lambda: any(each["absent_nodes"] for each in Web.of(first)("GET", history).json["samples"]), 60, "it is kept")
     assert page.texts("#alerts .good") == []
 
 

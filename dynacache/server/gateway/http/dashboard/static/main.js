@@ -37,7 +37,8 @@ function showCluster(snapshot) {
   showAlerts(snapshot);
   const totals = snapshot.members.some((member) => member.metrics) ? snapshot.totals : NO_TOTALS;
   const running = snapshot.members.filter((member) => member.state !== "left");
-  showTotals(totals, running.length - running.filter(isUncounted).length, running.length, running.some(isAway));
+  const counted = running.length - running.filter(isUncounted).length;
+  showTotals(totals, counted, running.length, snapshot.members.some(isAway));
   showNodes(snapshot);
   showHotKeys(snapshot.hot_keys);
 }

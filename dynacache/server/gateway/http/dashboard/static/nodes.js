@@ -18,8 +18,9 @@ const isUp = (member) => member.metrics !== null || hasMetricsOff(member);
 /** Whether the totals lack a member that may be serving requests. One that seems dead may be behind a partition. */
 export const isUncounted = (member) => !isUp(member) && member.state !== "left";
 
-/** Whether a member is suspected or taken for dead. One that this node has yet to connect to is not. */
-export const isAway = (member) => isUncounted(member) && member.state !== "alive" && !member.awaited;
+/** Whether a member of the ring is stopped, suspected or taken for dead, unless this node has only just started. */
+export const isAway = (member) =>
+  !isUp(member) && member.state !== "alive" && member.place !== "outside" && !member.awaited;
 
 const sum = (members, field) => members.reduce((total, member) => total + (member[field] ?? 0), 0);
 const rank = (state) => WORST_FIRST.indexOf(state.tone);

@@ -42,7 +42,7 @@ const CARDS = {
   memory: {
     headline: (totals) => [bytes(totals.memory_used_bytes), `of ${bytes(totals.memory_limit_bytes)}`],
     series: [{ name: "Used by all stores", color: "color-2", value: (totals) => totals.memory_used_bytes }],
-    note: "The limit is the room for entries. With --memory, it is what the processes leave free, so it varies.",
+    note: "The limit is the room for entries. If the processes have a memory limit, it is what they leave free.",
     ticks: binaryTicks,
     format: bytes,
   },
@@ -113,7 +113,7 @@ export function mergeHistory(past) {
 
 const isWithin = (one, other, ms) => Math.abs(one.time - other.time) <= ms;
 
-/** The totals are those of `counted` nodes, and `running` nodes may be serving. `isFault`: one of them is away. */
+/** The totals are those of `counted` nodes, and `running` nodes may be serving. `isFault`: a node is away. */
 export function showTotals(totals, counted, running, isFault) {
   const isPartial = counted < running;
   const time = Date.now();
