@@ -44,14 +44,15 @@ def lost_hints(evidence: Evidence) -> Mapping[bytes, frozenset[Dot]]:
 
 
 def too_old_hints(evidence: Evidence) -> list[StoreEvent]:
-    """Return the removals of the hints that were lost for their age. A node logs those at once."""
+    """Return the removals of the hints that were lost for their age. A disk can delay the log line a little."""
     logged = [note for note in evidence.notes if note[2] == "hint.lost" and note[3]["reason"] == "age"]
     ended = _ended(evidence) if logged else {}
+    partitions = evidence.other_partitions | evidence.partitions
     return [
         event
         for at_s, node_id, _, fields in logged
-        for event in _offered(ended.get(node_id, []), at_s, HINT + fields["target"], offer_s=0.0)
-        if _is_excused(evidence, event, "age")
+        for event in _offered(ended.get(node_id, []), at_s, HINT + fields["target"], _LATENESS_S)
+        if partitions.get(event.key) == fields["partition"] and _is_excused(evidence, event, "age")
     ]
 
 
