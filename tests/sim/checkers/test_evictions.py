@@ -117,7 +117,8 @@ def test_a_version_that_its_holder_drops_counts_as_evicted_if_its_receiver_had_n
 
 
 @pytest.mark.parametrize(
-    "flaw", [None, "older write", "other key", "young hint", "not logged", "other reason", "evicted first"]
+    "flaw",
+    [None, "older write", "other key", "young hint", "not logged", "other reason", "other partition", "evicted first"],
 )
 def test_only_a_later_write_in_a_hint_that_became_too_old_explains_an_order(flaw):
     story = Story()
@@ -133,7 +134,8 @@ def test_only_a_later_write_in_a_hint_that_became_too_old_explains_an_order(flaw
         order_evictions(story, "a", "b")
     story.end_hint("b", "a", key=key)
     if flaw != "not logged":
-        story.note("b", "hint.lost", target="a", reason="stop" if flaw == "other reason" else "age")
+        reason = "stop" if flaw == "other reason" else "age"
+        story.note("b", "hint.lost", target="a", partition=int(flaw == "other partition"), reason=reason)
     if flaw != "evicted first":
         order_evictions(story, "a", "b")
     assert is_excused(story) is (flaw is None)
