@@ -13,6 +13,7 @@ import pytest
 
 import dynacache
 from docs.examples import leaderboard, rate_limiter, shopping_cart, work_queue
+from dynacache import testing
 from dynacache.cli.app import run
 from sim.cluster import SimulatedCluster
 from tests.acceptance.cluster import running_cluster
@@ -62,6 +63,7 @@ def run_console(transcript: str, capsys: pytest.CaptureFixture[str]) -> None:
 def test_page(page, addresses, cache, monkeypatch, capsys) -> None:
     monkeypatch.setenv("DYNACACHE_SERVER", addresses[0])
     text = re.sub(r"127\.0\.0\.1:740([012])", lambda port: addresses[int(port[1])], page.read_text(encoding="utf-8"))
+    testing.reset()  # several pages use memory://
     variables: dict[str, Any] = {}
     # The examples above that heading are pytest files, which tests/sim/test_fixture.py runs.
     start = text.index("## Tracing") if page == ROOT / "docs/guides/testing.md" else 0

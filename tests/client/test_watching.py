@@ -261,4 +261,6 @@ def test_the_death_of_a_node_is_reported_once_as_a_loss() -> None:
     answer(one, SUBSCRIBED, 77)
     assert fail(one, ConnectionLost("closed")) == []
     one.endpoint.reported(0.0, alive=False, is_slow=False, is_isolated=False, is_dead=True)
+    assert fail(one, UnavailableError("refused")) == []  # it has stopped as planned
+    one.endpoint.has_crashed = True
     assert [fail(one, UnavailableError("refused")) for _ in range(2)] == [[EventsLost("n1", None)], []]

@@ -278,6 +278,7 @@ REQUESTS = {
     **{name: lambda cache, _, name=name: getattr(cache, name)(*ARGUMENTS[name]) for name in ARGUMENTS},
     "compare_and_set": lambda cache, version: cache.compare_and_set("k", version, "text"),
     "invalidate_version": lambda cache, version: cache.invalidate_version("k", version),
+    "update": lambda cache, _: cache.update("k", lambda values: "text"),
     "pipeline": lambda cache, _: in_block(cache.pipeline()),
     "atomic": lambda cache, _: in_block(cache.atomic()),
     "session": lambda cache, _: cache.session().set("k", "text"),

@@ -34,6 +34,8 @@ class Endpoint:
     """The cluster's opinion of the node."""
     is_dead: bool = False
     """The cluster has declared it dead, and does not just suspect it."""
+    has_crashed: bool = False
+    """It was declared dead without having announced a stop."""
     must_answer: bool = False
     """It has not answered since it was declared dead, so open connections prove nothing."""
     connections: int = 0

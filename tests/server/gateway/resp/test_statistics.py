@@ -118,7 +118,7 @@ def test_commands_are_counted_on_every_path(ports):
             client.execute_command("UNKNOWN")
         grown = {name: count - before.get(name, 0) for name, count in calls().items() if count != before.get(name)}
         expected = {"get": 40, "set": 40, "mget": 20, "incrby": 20, "hset": 20, "hget": 20, "strlen": 1, "info": 1}
-        assert grown == expected
+        assert grown == expected | {"unknown": 1}  # a refused command is named too
         assert "cmdstat_get" not in client.info()
         # Monitoring agents read these fields by position, or require them by name.
         assert list(client.info("commandstats")["cmdstat_get"]) == ["calls", "usec", "usec_per_call"]
