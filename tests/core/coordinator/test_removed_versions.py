@@ -88,12 +88,12 @@ def test_invalidating_a_collection_version_removes_the_members_it_covers() -> No
             assert set(call(cluster, each, "hash.fields", key=b"h")) == {b"changed", b"new"}
 
 
-def test_a_later_increment_does_not_keep_an_invalidated_subtotal() -> None:
+def test_an_old_version_does_not_invalidate_later_increments() -> None:
     cluster = FakeCluster(3, pinned=True)
     for name in ("n1", "n2"):
         cluster.ask(name, [INCREMENT, b"c", 5, Level.ALL])
     version = version_of(cluster, "n1", key=b"c")
     cluster.ask("n1", [INCREMENT, b"c", 1, Level.ALL])
     cluster.ask("n3", [INCREMENT, b"c", 2, Level.ALL])
-    assert cluster.ask("n3", [DELETE, b"c", Level.ALL, 0, 0, 0, version]).applied is True
-    assert cluster.ask("n2", [INCREMENT, b"c", 0, Level.ALL]).value == 2
+    assert cluster.ask("n3", [DELETE, b"c", Level.ALL, 0, 0, 0, version]).applied is False
+    assert cluster.ask("n2", [INCREMENT, b"c", 0, Level.ALL]).value == 13
