@@ -35,6 +35,11 @@ def clause(pattern):
     return mark
 
 
+def articles_in(text):
+    spans = re.findall(r"(\d+)(?:-(\d+))?", text)
+    return {number for first, last in spans for number in range(int(first), int(last or first) + 1)}
+
+
 class Sentence:
     """Has a method for each kind of clause, which gets the groups of its pattern."""
 
@@ -87,11 +92,13 @@ class Sentence:
     def unread(self, later, earlier):
         assert {name(later), name(earlier)} <= set(re.findall(r"(\w+) {", self.row.text))
 
-    @clause(r"\w+ read the siblings (.+), so (\w+) replaces them all")
-    def merge(self, siblings, value):
+    @clause(r"\w+ read the siblings (.+)\. It merged them, added article (\d+) and wrote (\w+) \((.+)\)")
+    def merge(self, read, article, value, content):
+        siblings = dict(re.findall(r"(v\d+) \((.+?)\)", read))
         before = [row for row in self.rows if row.moment < self.row.moment]
-        assert set(siblings.split(" and ")) <= {each for row in before for each in row.values}
-        assert [row for row in before if value in row.values and not set(siblings.split(" and ")) & set(row.values)]
+        assert siblings.keys() <= {each for row in before for each in row.values}
+        assert [row for row in before if value in row.values and siblings.keys().isdisjoint(row.values)]
+        assert articles_in(content) == {int(article)}.union(*map(articles_in, siblings.values()))
 
     def first_to_have(self, write, at_s):
         """Return the nodes that show a write at its time."""
@@ -183,7 +190,7 @@ def sentences_of(run):
     for subject in (each for each in calls if isinstance(each, bytes)):
         rows = rows_of(recording, subject, calls)
         for row in rows:
-            for text in re.findall(r"(.+?)\.(?: |$)", row.why):
+            for text in re.findall(r"(.+?)\.(?: (?!It merged)|$)", row.why):
                 each = Sentence(recording, subject, rows, row)
                 each.check(text, each.alone, each.together, each.outvoted, each.conflict, each.unread, each.merge)
                 texts.append(f"{text}.")
