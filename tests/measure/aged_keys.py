@@ -2,7 +2,7 @@
 
     sudo python -m tests.measure.aged_keys [RELEASE]
 
-Every member of every key is written in each fault and after it, which is the worst case. It takes about five minutes.
+Every member of every key is written in each fault and after it, which is the worst case.
 """
 
 import itertools
@@ -15,7 +15,7 @@ from pathlib import Path
 import redis
 
 from dynacache.cli.harness.network_lab import enter, lab_of
-from dynacache.cli.harness.processes import ProcessGroup
+from dynacache.cli.harness.processes import ProcessGroup, terminate_as_exit
 from tests.compare import probes
 from tests.compare.addresses import NODES, REDIS_PORT, SECRET
 from tests.compare.books import KEYS, LONG_LIVED, MEMBERS, Books
@@ -84,4 +84,5 @@ def main(release=CHECKOUT):
 
 
 if __name__ == "__main__":
-    main(*sys.argv[1:])
+    with terminate_as_exit():
+        main(*sys.argv[1:])
