@@ -36,7 +36,7 @@ _KNOWN_BASES: Final = frozenset({*_WITH_CONTENTS, OrderedDict, defaultdict, obje
 _PRINTABLE_MODULES: Final = ("pathlib", "ipaddress")
 _NO_CONSTRUCTOR: Final = 1 << 7
 """``Py_TPFLAGS_DISALLOW_INSTANTIATION``, which C types such as locks and generators have instead of ``__new__``."""
-_IMMUTABLE: Final = 1 << 8
+IMMUTABLE: Final = 1 << 8
 """``Py_TPFLAGS_IMMUTABLETYPE``, which only C types have. Some, like ``sqlite3.Connection``, inherit ``__new__``."""
 ADVICE: Final = (
     "name it in ignore= if the result does not depend on it; "
@@ -199,7 +199,7 @@ def is_opaque(kind: type) -> bool:
 
 
 def _is_native(kind: type) -> bool:
-    has_c_fields = kind.__flags__ & _IMMUTABLE and kind.__basicsize__ > object.__basicsize__
+    has_c_fields = kind.__flags__ & IMMUTABLE and kind.__basicsize__ > object.__basicsize__
     return inspect.isbuiltin(vars(kind).get("__new__")) or bool(kind.__flags__ & _NO_CONSTRUCTOR or has_c_fields)
 
 
