@@ -41,8 +41,10 @@ WRITE: Final = Statement(writes=True, locks=True)
 _REMEMBERED_LENGTH: Final = 4096
 _FIRST_WORD: Final = re.compile(r"(?:[\s(]|--[^\n]*+|/\*(?:(?!/\*).)*?\*/)*+(\w+)", re.DOTALL)
 """It does not match after a nested comment, whose end depends on the database."""
-_READS: Final = frozenset({"CLOSE", "DECLARE", "FETCH", "LOCK", "PRAGMA", "SELECT", "SET", "SHOW", "TABLE", "VALUES"})
-_MAY_CONTAIN_WRITES: Final = frozenset({"EXPLAIN", "WITH"})
+_READS: Final = frozenset(
+    {"CLOSE", "DECLARE", "FETCH", "LOCK", "PRAGMA", "RESET", "SELECT", "SET", "SHOW", "TABLE", "USE", "VALUES"}
+)
+_MAY_CONTAIN_WRITES: Final = frozenset({"DESC", "DESCRIBE", "EXPLAIN", "WITH"})
 _WRITE: Final = re.compile(r"\b(?:INSERT|(?<!FOR )(?<!NO KEY )UPDATE|DELETE|MERGE|TRUNCATE|CALL)\b")
 _LOCK: Final = re.compile(
     r"FOR\s+(?:NO\s+)?(?:KEY\s+)?(?:UPDATE|SHARE)\b|\bLOCK\s|ADVISORY_|GET_LOCK|\b(?:UPD|X|HOLD)LOCK\b"

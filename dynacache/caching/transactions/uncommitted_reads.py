@@ -32,12 +32,23 @@ class UncommittedReads:
     """The transactions with writes in which one loader has run statements."""
 
     _began_at: int = attrs.field(factory=tick)
-    first_writes: dict[Any, int] = attrs.field(factory=dict)
+    _first_writes: dict[Any, int] = attrs.field(factory=dict)
+
+    def add(self, transaction: Any, written_at: int) -> None:
+        """Note a transaction, and forget those that no longer count: a task that the loader starts may never end."""
+        if transaction not in self._first_writes:
+            for each, at in list(self._first_writes.items()):
+                if not self._counts(each, at):
+                    self._first_writes.pop(each, None)
+            self._first_writes[transaction] = written_at
 
     def transaction(self) -> int:
         """Return a tick that identifies a transaction whose writes the result may outlive, or 0 if there is none."""
-        found = list(self.first_writes.items())  # a thread that the loader started may still add to them
-        return next((at for each, at in found if each.is_active or at < self._began_at), 0)
+        found = list(self._first_writes.items())  # a thread that the loader started may still add to them
+        return next((at for each, at in found if self._counts(each, at)), 0)
+
+    def _counts(self, transaction: Any, written_at: int) -> bool:
+        return bool(transaction.is_active) or written_at < self._began_at
 
 
 OF_LOADERS: Final[ContextVar[tuple[UncommittedReads, ...]]] = ContextVar("dynacache.uncommitted_reads", default=())
@@ -73,4 +84,4 @@ def _before_statement(cursor: object, text: str, *others: Any) -> None:
         _first_writes[transaction] = tick()
     if (loaders := OF_LOADERS.get()) and (written_at := _first_writes.get(transaction)):
         for reads in loaders:
-            reads.first_writes[transaction] = written_at
+            reads.add(transaction, written_at)

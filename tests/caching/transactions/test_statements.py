@@ -8,7 +8,7 @@ from dynacache.caching.transactions.statements import Control, classify
 def test_which_statements_write():
     reads = ["SELECT 'update'", " (select 1) union (select 2);", "/* a */ -- b\nWITH a AS (SELECT 1) TABLE a"]
     reads += ['SAVEPOINT "s"', "SET LOCAL statement_timeout = 1", "SELECT 1 FOR UPDATE", b"SELECT 1"]
-    reads += ["WITH a AS (SELECT 1 FOR NO KEY UPDATE) TABLE a"]
+    reads += ["WITH a AS (SELECT 1 FOR NO KEY UPDATE) TABLE a", "USE shop", "RESET ROLE", "DESCRIBE users"]
     writes = ["/* SELECT */ UPDATE a SET b = 1", "WITH a AS (DELETE FROM b) SELECT 1", "SELECT 1; DELETE FROM a"]
     writes += ["/* a /* b */ SELECT */ DELETE FROM a"]
     writes += ["CALL anything()", "", object(), "BEGIN anything(); END;", "BEGIN; DELETE FROM a"]

@@ -1,6 +1,9 @@
 """Without transaction tracking, a row that may be rolled back is not cached, and other results are."""
 
 import asyncio
+import contextvars
+import gc
+import weakref
 
 import pytest
 from sqlalchemy import create_engine, text
@@ -83,6 +86,24 @@ def test_a_loader_that_writes_in_its_own_transaction_is_cached(engine, cache, en
         return count
 
     assert (report(), report(), report.statistics().hits) == (3, 3, 1)
+
+
+def test_a_task_that_outlives_its_loader_keeps_no_ended_transactions(engine, cache):
+    def write():
+        with engine.connect() as db:
+            demote(db)
+            return weakref.ref(db)
+
+    inherited = []
+
+    @cache.cached(ignore="inherited", **OPTIONS)
+    def start():
+        inherited.append(contextvars.copy_context())
+
+    start()
+    connections = [inherited[0].run(write) for _ in range(3)]
+    gc.collect()
+    assert [each() for each in connections[:-1]] == [None, None]
 
 
 def test_writes_that_are_committed_do_not_count(engine, role):
