@@ -13,8 +13,8 @@ _OF_NODES: Final = ("COMPILED", "SECRET", "SECRET_FILE")
 """What a node reads besides its options."""
 _OF_CLIENTS: Final = ("NAMESPACE", "SERVER", "SESSION", "TIMEOUT", "TLS", "TOKEN", "TOKEN_FILE")
 _OF_TESTS: Final = "TEST_"
-_CLIENT_ZONE: Final = "ZONE"
-"""Clients read it. A node only warns that it does not."""
+_OF_APPLICATIONS: Final = ("HOST", "NAME", "PORT", "ZONE")
+"""They tell an application where it or its node is. A node may share that environment, so it only warns of them."""
 _CONFIG_FILE: Final = ("CONFIG", "CONFIG_FILE")
 _FLAGS: Final = {"MEMORY": "memory.limit_bytes", "SEED": "cluster.seeds"}
 """The flags that are not named after their options."""
@@ -34,10 +34,10 @@ def refuse_misnamed(
     """Raise InvalidOption for a variable that is named after a flag or option, which would silently keep its default.
 
     ``values`` has every option's value, and ``given`` the options that some source has set. A variable may be meant
-    for a flag, as in ``--port $DYNACACHE_PORT``, or for an application that shares the environment.
+    for a flag, as in ``--data-dir $DYNACACHE_DATA_DIR``.
     """
     meanings = _meanings(values)
-    known = {*map(_name_of, values), *_OF_NODES, *_OF_CLIENTS, _CLIENT_ZONE}
+    known = {*map(_name_of, values), *_OF_NODES, *_OF_CLIENTS, *_OF_APPLICATIONS}
     for name, text in sorted(_own_variables(environment).items()):
         option = None if name in known else meanings.get(name.upper())
         is_lost = option is not None and option not in given and text.strip().lower() != str(values[option]).lower()

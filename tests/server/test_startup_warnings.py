@@ -30,6 +30,9 @@ def warnings_of(**variables):
     [
         ("PERSISTENCE_DATADIR", "PERSISTENCE_DATA_DIR"),
         ("ZONE", "NETWORK_ZONE"),
+        ("HOST", "NETWORK_HOST"),
+        ("PORT", "NETWORK_PORT"),
+        ("NAME", "NETWORK_NAME"),
         ("SECRETFILE", "SECRET_FILE"),
     ],
 )
@@ -42,7 +45,6 @@ def test_an_unknown_variable_is_named_without_its_value(given, meant):
     ("given", "advice"),
     [
         ("DATA_DIR", "did you mean DYNACACHE_PERSISTENCE_DATA_DIR?"),
-        ("PORT", "did you mean DYNACACHE_NETWORK_PORT?"),
         ("network_zone", "did you mean DYNACACHE_NETWORK_ZONE?"),
         ("MEMORY", "did you mean DYNACACHE_MEMORY_LIMIT_BYTES?"),
         ("SEED", "did you mean DYNACACHE_CLUSTER_SEEDS?"),
@@ -57,14 +59,16 @@ def test_a_variable_that_is_named_after_a_flag_or_option_is_refused(given, advic
 
 def test_the_name_of_every_flag_is_read_or_refused():
     read = {option.replace(".", "_") for option in option_types()} | {"secret", "secret_file"}
-    for flag in set(attrs.fields_dict(ServeOptions)) - read - {"zone", "setting", "demo_folder"}:
+    for flag in (
+        set(attrs.fields_dict(ServeOptions)) - read - {"host", "name", "port", "zone", "setting", "demo_folder"}
+    ):
         with pytest.raises(InvalidOption, match="is not an option"):
             warnings_of(**{flag.upper(): "hidden"})
 
 
 def test_such_a_variable_may_feed_a_flag_or_repeat_the_default():
-    environment = {"DYNACACHE_DATA_DIR": "/data", "DYNACACHE_HOST": "cache", "DYNACACHE_PORT": "7400"}
-    flags = {"persistence.data_dir": "/data", "network.host": "127.0.0.1"}
+    environment = {"DYNACACHE_DATA_DIR": "/data", "DYNACACHE_REPLICATION_FACTOR": "3"}
+    flags = {"persistence.data_dir": "/data"}
     assert load_config(None, flags, environment).persistence.data_dir == "/data"
 
 
