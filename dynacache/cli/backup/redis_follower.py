@@ -117,7 +117,7 @@ class Follower:
 
     def finish(self, report: Callable[[int], None]) -> list[str]:
         """Copy the last changes. Returns and raises as `RedisSource.await_primary` does."""
-        doubts = self.source.await_primary()
+        doubts = self.source.await_primary(self._server)  # by now, the login may have expired
         self.catch_up(report)
         return doubts
 

@@ -1,6 +1,7 @@
-"""What an import makes of hash fields with TTLs. The Redis of the other tests is too old to have them."""
+"""What an import makes of replies that the Redis of the other tests gives rarely or never."""
 
 import contextlib
+from unittest import mock
 
 import pytest
 from redis import ResponseError
@@ -63,3 +64,9 @@ def test_no_field_outlives_its_ttl(monkeypatch, field_ttls, sizes, skipped):
     items = source.items(0, Destination("", 0, False, lambda: 0), lambda _: None)
     assert [len(unpack_entry(item.entry).members) for item in items] == sizes
     assert source.skipped == skipped
+
+
+def test_the_names_that_a_shrunken_table_repeats_are_read_once():
+    server = mock.Mock()
+    server.scan.side_effect = [(4, [b"a", b"b"]), (6, []), (0, [b"b", b"c", b"c"])]
+    assert list(RedisSource("redis://localhost").pages(server)) == [[b"a", b"b"], [], [b"c"]]
