@@ -1,7 +1,7 @@
 """Fake clusters with local reads."""
 
 from dynacache.config import ClusterConfig, Config
-from tests.core.coordinator.direct.rig import DirectCluster
+from tests.core.node.direct.rig import DirectCluster
 
 LOCAL = Config(cluster=ClusterConfig(local_reads=True))
 

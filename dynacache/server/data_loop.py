@@ -4,9 +4,9 @@ A turn reads every ready socket, passes all messages to the core in one call, an
 output. It never waits and reads a bounded number of bytes, so gossip and timers are not starved. A connection is
 reported before its first message. There is no task, timer, closure or exception per request.
 
-A read that the node can answer directly (``node.services.direct_reads``) gets its reply as soon as it is parsed. If
+A read that the node can answer directly (``node.direct.reads``) gets its reply as soon as it is parsed. If
 nothing else has arrived and nothing is due, the core takes no turn. In the compiled build, ``compiled.loop`` answers
-most of them while it waits for the sockets, and most plain sets too (``node.services.direct_writes``).
+most of them while it waits for the sockets, and most plain sets too (``node.direct.writes``).
 
 All sockets are read into one buffer, because allocating one per read is slow in a heap fragmented by a full store. One
 cancel scope serves many turns, since a scope per turn costs as much as several requests. Its deadline is set only
@@ -55,7 +55,7 @@ from dynacache.core.events import (
     Stopped,
     TrimMemory,
 )
-from dynacache.core.node.services.direct_reads import GOSSIP_AGE_S, MANY_ROOM_BYTES, READ_KINDS, ROOM_BYTES, DirectReads
+from dynacache.core.node.direct.reads import GOSSIP_AGE_S, MANY_ROOM_BYTES, READ_KINDS, ROOM_BYTES, DirectReads
 from dynacache.core.observability.requests import RequestMeter
 from dynacache.errors import DynacacheError, ProtocolError
 from dynacache.server.accepting import Listeners

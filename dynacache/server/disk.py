@@ -16,9 +16,9 @@ from dynacache.core.cluster.bootstrap.core import Bootstrap
 from dynacache.core.cluster.bootstrap.outcome import Failed
 from dynacache.core.events import Effects, Input, Note, Received
 from dynacache.core.node import Node
-from dynacache.core.node.services.direct_reads import DirectReads
-from dynacache.core.node.services.direct_writes import DirectWrites
-from dynacache.core.node.services.relayed_requests import RelayedRequests
+from dynacache.core.node.direct.reads import DirectReads
+from dynacache.core.node.direct.relayed_requests import RelayedRequests
+from dynacache.core.node.direct.writes import DirectWrites
 from dynacache.core.persistence.core import PersistentNode
 from dynacache.core.persistence.loading import refusing_malformed
 from dynacache.core.persistence.reader import Stored, scan

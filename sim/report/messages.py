@@ -21,7 +21,7 @@ from dynacache.common.wire.replies import REPLIES
 from dynacache.common.wire.requests import REQUESTS, RID_AT
 from dynacache.common.wire.rows import unpack
 from dynacache.core.storage.changes import Repair
-from dynacache.core.storage.sealed import opened
+from dynacache.core.storage.whole_records import opened
 from dynacache.core.strong import acceptor
 
 from ..recording.frames import Frame

@@ -7,7 +7,7 @@ from dynacache.common.wire.messages import FLAG_RECEIPT, GET
 from dynacache.common.wire.metadata import META_RECEIPT
 from dynacache.common.wire.requests import FLAGS_AT, field_of
 from dynacache.core.events import Message
-from dynacache.core.node.services.direct_reads import DirectReads
+from dynacache.core.node.direct.reads import DirectReads
 from dynacache.types import Instant
 
 

@@ -10,7 +10,7 @@ from random import Random
 
 from dynacache.common.encoding.values import encode_value
 from dynacache.common.wire.messages import SET
-from dynacache.core.node.services.direct_reads import MANY_ROOM_BYTES
+from dynacache.core.node.direct.reads import MANY_ROOM_BYTES
 from tests.server.compiled.gateways import Caller, gateways
 from tests.server.compiled.http_cases import KEYS, draw_get, draw_value, write_all
 from tests.server.compiled.rig import Read

@@ -10,7 +10,7 @@ from random import Random
 
 from dynacache.common.wire.codec import LENGTH_BYTES
 from dynacache.common.wire.messages import SET
-from dynacache.core.node.services.direct_reads import MANY_ROOM_BYTES
+from dynacache.core.node.direct.reads import MANY_ROOM_BYTES
 from tests.server.compiled.rig import NAMES, SPACES, Rig, draw_command, draw_frame
 
 _NOTABLE = b"\0\1\x7f\x80\x90\x91\x9f\xc0\xc2\xc4\xc5\xc6\xcc\xcf\xd0\xdc\xdd\xff*$-0129\r\n{"

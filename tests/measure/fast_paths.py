@@ -20,14 +20,14 @@ from dynacache.common.placement.partitions import partition_of_key
 from dynacache.common.versioning.hybrid_clock import timestamp_at
 from dynacache.common.wire.marker_names import FLUSH
 from dynacache.core.admission.reply_sizes import ReplySizes
-from dynacache.core.coordinator.direct import additions
 from dynacache.core.coordinator.dispatch.fast_path import FastPath
 from dynacache.core.coordinator.dispatch.forwarded_updates import ForwardedUpdates
 from dynacache.core.coordinator.dispatch.plain_fills import PlainFills
 from dynacache.core.coordinator.read.local import LocalReader
 from dynacache.core.coordinator.read.reader import Reader
 from dynacache.core.coordinator.write import replica
-from dynacache.core.node.services.direct_reads import DirectReads
+from dynacache.core.node.direct import additions
+from dynacache.core.node.direct.reads import DirectReads
 from dynacache.core.redis.inline import InlineCommands
 from dynacache.core.storage import markers, overwrites
 from dynacache.core.versioning.records import packed

@@ -23,8 +23,8 @@ from dynacache.common.wire.messages import PING
 from dynacache.config.coordination import CoordinationConfig
 from dynacache.core.admission.core import Admission
 from dynacache.core.coordinator.read.operation import ReadOperation
-from dynacache.core.coordinator.transaction.ballots import Ballot, Outcome
 from dynacache.core.coordinator.transaction.operations import Operations
+from dynacache.core.coordinator.voting.ballots import Ballot, Outcome
 from dynacache.core.coordinator.write.group import WriteGroup
 from dynacache.core.coordinator.write.replica import Replica
 from dynacache.core.node.health.orphans import Orphans

@@ -7,7 +7,7 @@ import pytest
 
 from dynacache.cli.bench.load.resp import encode_command
 from dynacache.common.placement.partitions import partition_of_key
-from dynacache.core.node.services.direct_reads import GOSSIP_AGE_S
+from dynacache.core.node.direct.reads import GOSSIP_AGE_S
 from dynacache.server.poller import READABLE
 from tests.server import lockstep
 from tests.server.gateway.services import serve_all_protocols

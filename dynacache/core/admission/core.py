@@ -42,8 +42,8 @@ from dynacache.core.admission.reply_sizes import MESSAGE_BYTES, Estimate, ReplyS
 from dynacache.core.admission.request_costs import cost_of, key_count
 from dynacache.core.admission.shedding import UNDATED_PATIENCE_MS, Waited, shed
 from dynacache.core.admission.subscribers import SlowSubscribers
-from dynacache.core.coordinator.direct.runs import COST_UNIT_BYTES
 from dynacache.core.events import ConnectionId, Message, Note, Received
+from dynacache.core.node.direct.set_groups import COST_UNIT_BYTES
 from dynacache.core.runtime.costs import ARRIVING_REQUEST_COPIES, PEER_MESSAGE_COPIES
 from dynacache.core.storage.memory.workspace import Use, Workspace
 

@@ -31,12 +31,12 @@ from dynacache.common.wire.messages import (
 from dynacache.common.wire.patterns import compile_pattern
 from dynacache.common.wire.requests import REQUESTS, fields_of
 from dynacache.config.coordination import CoordinationConfig
-from dynacache.core.coordinator.read.scan import scan_fields
 from dynacache.core.coordinator.request.forward import Forwarder
 from dynacache.core.coordinator.request.key_order import FORWARDED, PROPOSED, KeyOrder
 from dynacache.core.coordinator.request.parse import OPERATION_ID_LIMIT_BYTES, TTL_LIMIT_MS, Request, parse
 from dynacache.core.coordinator.request.routing import Router
 from dynacache.core.coordinator.request.ticket import Ticket
+from dynacache.core.coordinator.scan.scanner import scan_fields
 from dynacache.core.coordinator.transaction.programs import Program, Programs
 from dynacache.core.events import ConnectionId, Message
 from dynacache.core.strong.acceptor import KEY_AT, LOCK_FORM, PAGE_COUNT

@@ -4,7 +4,7 @@ from dynacache.server.compiled.lookup cimport Lookup, Permit
 from dynacache.server.compiled.read cimport Read
 from dynacache.server.compiled.relay cimport Relay
 from dynacache.server.compiled.write cimport Write
-from dynacache.core.node.services.relayed_requests cimport RelayedRequests
+from dynacache.core.node.direct.relayed_requests cimport RelayedRequests
 
 @cython.final
 cdef class Forwards:

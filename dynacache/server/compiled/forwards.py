@@ -1,5 +1,5 @@
 # cython: binding=False, auto_pickle=False, cdivision=True
-"""Takes a peer's ``FORWARD`` and ``FORWARD_REPLY`` between two turns, where ``node.services.relayed_requests`` allows.
+"""Takes a peer's ``FORWARD`` and ``FORWARD_REPLY`` between two turns, where ``node.direct.relayed_requests`` allows.
 
 It answers the leading gets of small records, as the dispatcher would, and gives replies to the relay.
 What it has served it removes from the message, so that a turn can handle the rest.
@@ -19,7 +19,7 @@ from dynacache.common.wire.codec import Encoder
 from dynacache.common.wire.messages import FLAG_METADATA, GET
 from dynacache.common.wire.requests import position
 from dynacache.core.coordinator.dispatch.fast_path import SMALL_RECORD_BYTES
-from dynacache.core.node.services.relayed_requests import ANSWERS_LIMIT_COUNT
+from dynacache.core.node.direct.relayed_requests import ANSWERS_LIMIT_COUNT
 from dynacache.types import Level
 
 _ONE = cython.declare(cython.int, Level.ONE)

@@ -25,7 +25,7 @@ from dynacache.common.wire.metadata import (
     META_TAGS,
     META_UPDATED_MS,
 )
-from dynacache.core.node.services.direct_reads import ROOM_BYTES
+from dynacache.core.node.direct.reads import ROOM_BYTES
 
 _RAW = cython.declare(cython.int, messages.PAYLOAD_RAW)
 _MSGPACK = cython.declare(cython.int, messages.PAYLOAD_MSGPACK)

@@ -39,7 +39,7 @@ from cython.cimports.libc.stdint import uint8_t, uint32_t, uint64_t
 
 from dynacache.common.versioning import attachments, kernel, layout
 from dynacache.common.wire import messages
-from dynacache.core.node.services.direct_reads import ROOM_BYTES, DirectReads
+from dynacache.core.node.direct.reads import ROOM_BYTES, DirectReads
 from dynacache.core.redis.replies import ENCODED_NULL
 from dynacache.core.runtime.routes import Route
 from dynacache.core.storage import formats

@@ -30,8 +30,8 @@ from cython.cimports.dynacache.server.compiled.write import Write
 from cython.cimports.libc.math import ceil
 from cython.cimports.posix.time import CLOCK_MONOTONIC, CLOCK_REALTIME, clock_gettime, timespec
 
-from dynacache.core.node.services.direct_reads import GOSSIP_AGE_S, MANY_ROOM_BYTES, ROOM_BYTES
-from dynacache.core.node.services.direct_writes import GRACE_S
+from dynacache.core.node.direct.reads import GOSSIP_AGE_S, MANY_ROOM_BYTES, ROOM_BYTES
+from dynacache.core.node.direct.writes import GRACE_S
 from dynacache.errors import DynacacheError, TlsFailed
 from dynacache.types import Role
 

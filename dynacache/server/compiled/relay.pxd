@@ -5,7 +5,7 @@ from dynacache.server.compiled.http_response cimport HttpHit
 from dynacache.server.compiled.lookup cimport Permit
 from dynacache.server.compiled.read cimport RemoteGet
 from dynacache.server.compiled.write cimport Write
-from dynacache.core.node.services.relayed_requests cimport RelayedRequests
+from dynacache.core.node.direct.relayed_requests cimport RelayedRequests
 
 @cython.final
 cdef class Relay:

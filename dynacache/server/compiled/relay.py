@@ -1,5 +1,5 @@
 # cython: binding=False, auto_pickle=False, cdivision=True
-"""Connects relayed requests (``node.services.relayed_requests``) to the Redis and HTTP clients of the compiled loop.
+"""Connects relayed requests (``node.direct.relayed_requests``) to the Redis and HTTP clients of the compiled loop.
 
 The client's dialect, admission control and the metrics see the request as they would in a turn. So a turn can take over
 at any point (``coordinator.request.relayed``), and does for any reply but a miss, a small plain value or the result
@@ -19,7 +19,7 @@ from dynacache.common.wire.messages import GET, MISS, PAYLOAD_MSGPACK, PAYLOAD_R
 from dynacache.common.wire.positions import VALUE_FLAGS_AT, VALUE_PAYLOAD_AT
 from dynacache.common.wire.requests import RID_AT
 from dynacache.core.coordinator.dispatch.fast_path import SMALL_RECORD_BYTES
-from dynacache.core.node.services.direct_reads import MANY_ROOM_BYTES, ROOM_BYTES
+from dynacache.core.node.direct.reads import MANY_ROOM_BYTES, ROOM_BYTES
 from dynacache.core.redis.mapping import value_bytes
 from dynacache.core.redis.replies import ENCODED_NULL
 

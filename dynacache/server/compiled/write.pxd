@@ -3,7 +3,7 @@ cimport cython
 from dynacache.server.compiled.buffers cimport Span
 from dynacache.server.compiled.lookup cimport Permit
 from dynacache.server.compiled.sets cimport SetReader
-from dynacache.core.node.services.direct_writes cimport DirectWrites
+from dynacache.core.node.direct.writes cimport DirectWrites
 
 @cython.final
 cdef class Write:

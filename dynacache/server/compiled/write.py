@@ -1,5 +1,5 @@
 # cython: binding=False, auto_pickle=False, cdivision=True
-"""Connects the direct write (``node.services.direct_writes``) to the connections of the compiled loop.
+"""Connects the direct write (``node.direct.writes``) to the connections of the compiled loop.
 
 It admits and meters clients' writes, and sends the messages that result. A message whose connection needs more than
 that is left for a turn.
@@ -15,7 +15,7 @@ from cython.cimports.dynacache.server.compiled.sets import SetReader
 from dynacache.common.wire.codec import Encoder
 from dynacache.common.wire.messages import DONE, SET, STAMP
 from dynacache.common.wire.requests import RID_AT
-from dynacache.core.coordinator.direct.runs import COST_UNIT_BYTES
+from dynacache.core.node.direct.set_groups import COST_UNIT_BYTES
 from dynacache.core.redis.replies import OK, encode
 
 _COST_UNIT_BYTES = cython.declare(Py_ssize_t, COST_UNIT_BYTES)

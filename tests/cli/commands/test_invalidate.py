@@ -3,7 +3,7 @@
 import pytest
 
 from tests.cli.conftest import Ran
-from tests.core.coordinator.direct.rig import plain
+from tests.core.node.direct.rig import plain
 
 
 @pytest.mark.parametrize(

@@ -29,7 +29,7 @@ from dynacache.core.runtime.timeline import timeout_class_ms
 from dynacache.core.versioning.records import packed
 from dynacache.errors import InvalidRequest
 from dynacache.types import Level, MissReason
-from tests.core.coordinator.direct.rig import without_direct_writes
+from tests.core.node.direct.rig import without_direct_writes
 from tests.fake_cluster import CLIENT, FakeCluster
 from tests.messages import named, set_message
 

@@ -35,7 +35,7 @@ from dynacache.core.events import RoutingPolicy
 from dynacache.core.storage import engine, overwrites
 from dynacache.core.versioning.records import packed
 from dynacache.errors import OutOfMemory
-from tests.core.coordinator.direct.rig import without_direct_writes
+from tests.core.node.direct.rig import without_direct_writes
 from tests.core.storage.builders import NoOverwrites
 from tests.fake_cluster import CLIENT, FakeCluster
 from tests.messages import set_message

@@ -5,7 +5,7 @@ import pytest
 from dynacache.common.wire.messages import DELETE, DONE, FLAG_METADATA, GET, INCREMENT, MISS
 from dynacache.common.wire.metadata import META_CONTEXT
 from dynacache.core.coordinator.request.parse import parse
-from dynacache.core.coordinator.transaction.update import Update
+from dynacache.core.coordinator.voting.update import Update
 from dynacache.types import Level, WriteCondition
 from tests.core.coordinator.removals import RAW, REMOVALS, get, put
 from tests.core.coordinator.transaction.collection_requests import call

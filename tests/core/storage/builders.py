@@ -11,9 +11,9 @@ from dynacache.core.storage.changes import Cause
 from dynacache.core.storage.engine import Engine
 from dynacache.core.storage.expiry.wheel import ExpiryWheel
 from dynacache.core.storage.primitives import key_hash
-from dynacache.core.storage.sealed import open_all
 from dynacache.core.storage.segments import OFFSET_BITS, Log, Queue
 from dynacache.core.storage.tables import Table
+from dynacache.core.storage.whole_records import open_all
 from dynacache.core.versioning.records import packed
 
 START_MS = 1_700_000_000_000

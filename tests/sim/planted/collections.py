@@ -13,10 +13,10 @@ import msgpack
 
 from dynacache.common.versioning import ttl_changes
 from dynacache.common.versioning.kernel import State
-from dynacache.core.coordinator.direct import additions
 from dynacache.core.coordinator.read import replica_reads
 from dynacache.core.coordinator.read.collection_calls import CollectionReader
 from dynacache.core.datatypes import collections
+from dynacache.core.node.direct import additions
 from dynacache.core.repair.hints import store as hints
 from dynacache.core.versioning.collections import merge as collection_merge
 from dynacache.core.versioning.collections import write as collection_write

@@ -6,8 +6,8 @@ from typing import Any
 
 import attrs
 
-from dynacache.core.coordinator.direct.deletes import PlainDeletes
 from dynacache.core.coordinator.write import conflicts, replica
+from dynacache.core.node.direct.deletes import PlainDeletes
 from sim.directed.tokens import token_races
 from tests.sim.planted.bug import Bug, Patch
 

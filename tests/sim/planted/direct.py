@@ -7,11 +7,11 @@ from typing import Any
 from dynacache.common.wire import requests, rows
 from dynacache.common.wire.messages import SET
 from dynacache.common.wire.peers import Write
-from dynacache.core.coordinator.direct.additions import Additions
-from dynacache.core.coordinator.direct.promotion import PendingFlight
-from dynacache.core.coordinator.direct.runs import Rule, Runs
 from dynacache.core.coordinator.request.relayed import Relayed
-from dynacache.core.node.services.direct_replica import DirectReplica
+from dynacache.core.node.direct.additions import Additions
+from dynacache.core.node.direct.promotion import PendingFlight
+from dynacache.core.node.direct.replica import DirectReplica
+from dynacache.core.node.direct.set_groups import Rule, Runs
 from dynacache.core.persistence.core import PersistentNode
 from dynacache.core.runtime.in_flight import Pending, Promotion
 from dynacache.types import Level

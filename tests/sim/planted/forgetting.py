@@ -5,9 +5,9 @@ from typing import Any
 
 from dynacache.core.coordinator.local.store import LocalStore
 from dynacache.core.coordinator.read import operation
-from dynacache.core.coordinator.read.keys_in_use import KeysInUse
 from dynacache.core.coordinator.read.operation import ReadOperation
 from dynacache.core.coordinator.transaction import attempt
+from dynacache.core.coordinator.upkeep.keys_in_use import KeysInUse
 from dynacache.core.storage.refill import Refill
 from sim.directed.script import Script
 from sim.recording.history import OperationKind

@@ -9,7 +9,7 @@ from dynacache.common.versioning.hybrid_clock import timestamp_at
 from dynacache.common.wire.messages import DONE
 from dynacache.core.coordinator.push.key_events import KeyEvents, Subscription
 from dynacache.core.coordinator.push.subscriptions import Batch
-from dynacache.core.coordinator.write.sliding_ttl import SlidingTtls, sliding_ttl_of
+from dynacache.core.coordinator.upkeep.sliding_ttl import SlidingTtls, sliding_ttl_of
 from dynacache.core.coordinator.write.writer import PlainSet, Writer
 from dynacache.core.node.services.reporters import Reporters
 from dynacache.core.storage.cleanup import Cleanup

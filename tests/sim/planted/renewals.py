@@ -9,7 +9,7 @@ from dynacache.common.versioning import ttl_changes
 from dynacache.common.versioning.kernel import Version
 from dynacache.core.coordinator.read import operation
 from dynacache.core.coordinator.transaction import mutations
-from dynacache.core.coordinator.write.sliding_ttl import SlidingTtls
+from dynacache.core.coordinator.upkeep.sliding_ttl import SlidingTtls
 from sim.options import Options
 from sim.runner.run import Scenario, scenario_of
 from sim.workload import long_partitions, renewed_sessions

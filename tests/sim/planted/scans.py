@@ -4,7 +4,7 @@ from collections.abc import Callable
 from typing import Any
 
 from dynacache.client.scanning import ScanWalk
-from dynacache.core.coordinator.read import scan
+from dynacache.core.coordinator.scan import scanner
 from dynacache.core.storage.sorted_keys import SortedKeys
 from dynacache.types import Level
 from sim.directed.script import Script
@@ -62,12 +62,12 @@ BUGS = (
     Bug(
         "a scan goes on behind its page", "I16",
         "the cursor of a page stands behind all keys that begin with its last one",
-        (Patch(scan, "pack_cursor", _behind_the_page),), _scanned,
+        (Patch(scanner, "pack_cursor", _behind_the_page),), _scanned,
     ),
     Bug(
         "a pattern matches beginnings", "I16",
         "a scan returns every key that begins with something that its pattern matches",
-        (Patch(scan, "compile_pattern", lambda original: lambda pattern: original(pattern + b"*")),),
+        (Patch(scanner, "compile_pattern", lambda original: lambda pattern: original(pattern + b"*")),),
         lambda: _scanned(pattern=b"k?"),
     ),
     Bug(

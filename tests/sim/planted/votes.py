@@ -4,7 +4,7 @@ from collections.abc import Callable
 from typing import Any
 
 from dynacache.core.coordinator.transaction import attempt
-from dynacache.core.coordinator.transaction.ballots import Ballot, Outcome
+from dynacache.core.coordinator.voting.ballots import Ballot, Outcome
 from dynacache.core.coordinator.write.votes import Voter
 from sim.directed.decided_races import races_of_two_coordinators
 from sim.runner.run import Scenario

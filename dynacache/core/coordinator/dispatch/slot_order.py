@@ -3,7 +3,7 @@
 ``key_order`` orders the requests on one key. But a write that must read other replicas first, as one that creates a
 hash does, would be overtaken by a write to another key. That later write waits here until the earlier one is stored on
 this node. It does not wait for acknowledgements, and makes its own read meanwhile (``read_ahead``). Behind a write
-that waits for votes, it starts at once and joins the same proposal (``transaction.proposals``).
+that waits for votes, it starts at once and joins the same proposal (``voting.proposals``).
 
 Behind a write that was forwarded in this turn, the others go along as a sequence (``request.sequences``), and wait in a
 queue of the receiver. They have deadlines there, so it returns those that it has not started after the replica timeout.

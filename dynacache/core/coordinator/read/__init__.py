@@ -1,1 +1,1 @@
-"""Reads: quorum reads, read repair, sessions and scans."""
+"""Reads: quorum reads, read repair and sessions."""

@@ -22,7 +22,7 @@ from dynacache.core.coordinator.transaction.batches import ProgramTransaction, W
 from dynacache.core.coordinator.transaction.context import TransactionContext
 from dynacache.core.coordinator.transaction.key_listing import PeerPages
 from dynacache.core.coordinator.transaction.programs import FixedInputs, KeyPage, KeyQuery, Program
-from dynacache.core.coordinator.transaction.update import Update
+from dynacache.core.coordinator.voting.update import Update
 from dynacache.core.events import ConnectionId, Message
 from dynacache.core.runtime.jobs import Deadline, Job, Pause
 from dynacache.errors import DynacacheError, Overloaded

@@ -22,7 +22,7 @@ from dynacache.core.coordinator.request.ticket import Ticket
 from dynacache.core.coordinator.transaction.attempt import Interrupted
 from dynacache.core.coordinator.transaction.batches import Steps
 from dynacache.core.coordinator.transaction.context import TransactionContext
-from dynacache.core.coordinator.transaction.proposals import Proposal
+from dynacache.core.coordinator.voting.proposals import Proposal
 from dynacache.core.coordinator.write.group import SMALL_BYTES
 from dynacache.core.events import Message
 from dynacache.errors import DynacacheError

@@ -14,13 +14,13 @@ from dynacache.common.wire.cursors import PAGE_LIMIT_COUNT, pack_cursor, unpack_
 from dynacache.common.wire.messages import ERROR, FLAG_ONE_PARTITION, GET, SCAN
 from dynacache.common.wire.patterns import compile_pattern, match_cost
 from dynacache.common.wire.requests import RID_AT, build
-from dynacache.core.coordinator.read.scan import Page
 from dynacache.core.coordinator.request.forward import Forwarder
 from dynacache.core.coordinator.request.parse import Request
 from dynacache.core.coordinator.request.ticket import Ticket
-from dynacache.core.coordinator.transaction.acknowledgements import ITSELF
+from dynacache.core.coordinator.scan.scanner import Page
 from dynacache.core.coordinator.transaction.programs import KeyPage, KeyQuery
 from dynacache.core.coordinator.transaction.transaction import Transaction
+from dynacache.core.coordinator.voting.acknowledgements import ITSELF
 from dynacache.core.datatypes.members import NotYet
 from dynacache.core.datatypes.reading import read
 from dynacache.core.events import Message

@@ -19,7 +19,7 @@ from dynacache.core.coordinator.read.ranges import part_reply
 from dynacache.core.coordinator.read.reply import metadata_of, siblings_metadata, tombstone_reason
 from dynacache.core.coordinator.request.parse import Request
 from dynacache.core.coordinator.transaction.operations import Operations
-from dynacache.core.coordinator.transaction.update import Update
+from dynacache.core.coordinator.voting.update import Update
 from dynacache.core.datatypes.collections import inspect
 from dynacache.core.datatypes.implementations import IMPLEMENTATIONS
 from dynacache.core.datatypes.members import Call

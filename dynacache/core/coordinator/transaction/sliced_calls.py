@@ -11,8 +11,8 @@ import attrs
 
 from dynacache.common.wire.messages import ERROR, RESULT
 from dynacache.core.coordinator.request.parse import Request
-from dynacache.core.coordinator.transaction.acknowledgements import ITSELF
 from dynacache.core.coordinator.transaction.context import TransactionContext
+from dynacache.core.coordinator.voting.acknowledgements import ITSELF
 from dynacache.core.datatypes.members import Operate
 from dynacache.core.events import ConnectionId, Message
 from dynacache.core.runtime.jobs import Event, Job, Pause

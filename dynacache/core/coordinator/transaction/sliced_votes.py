@@ -3,8 +3,8 @@
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
-from dynacache.core.coordinator.transaction.ballots import Ballot, Content, Outcome
 from dynacache.core.coordinator.transaction.transaction import Transaction
+from dynacache.core.coordinator.voting.ballots import Ballot, Content, Outcome
 from dynacache.core.runtime.jobs import Job, Pause
 
 

@@ -25,7 +25,7 @@ from dynacache.common.versioning.layout import decode
 from dynacache.common.versioning.ttl_changes import last_ttl_time
 from dynacache.common.wire.messages import CALL, DELETE
 from dynacache.core.coordinator.transaction.operations import Operations
-from dynacache.core.coordinator.transaction.update import Update
+from dynacache.core.coordinator.voting.update import Update
 from dynacache.core.datatypes import sorted_sets
 from dynacache.core.datatypes.collections import inspect
 from dynacache.core.datatypes.implementations import IMPLEMENTATIONS

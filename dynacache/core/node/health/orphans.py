@@ -13,8 +13,8 @@ import attrs
 
 from dynacache.core.coordinator.request.forward import Forwarded
 from dynacache.core.coordinator.request.key_order import KeyOrder
-from dynacache.core.coordinator.transaction.acknowledgements import ITSELF, Acknowledgements
-from dynacache.core.coordinator.transaction.ballots import Ballot, Ballots
+from dynacache.core.coordinator.voting.acknowledgements import ITSELF, Acknowledgements
+from dynacache.core.coordinator.voting.ballots import Ballot, Ballots
 from dynacache.core.events import ConnectionId
 from dynacache.core.runtime.in_flight import InFlight
 from dynacache.core.runtime.turn import Turn

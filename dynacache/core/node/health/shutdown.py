@@ -14,7 +14,7 @@ from typing import Final
 import attrs
 
 from dynacache.config import NetworkConfig
-from dynacache.core.coordinator.transaction.acknowledgements import ITSELF
+from dynacache.core.coordinator.voting.acknowledgements import ITSELF
 from dynacache.core.events import Stopped
 from dynacache.core.node.health.handover import Handover
 from dynacache.core.node.health.sole_copies import SoleCopies

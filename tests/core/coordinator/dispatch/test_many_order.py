@@ -4,7 +4,7 @@ import pytest
 
 from dynacache.common.wire.messages import DONE, GET, INCREMENT, MISS, READ, RESULT, SET, VALUE, WRITE_MANY
 from dynacache.types import Level
-from tests.core.coordinator.direct.rig import DirectCluster
+from tests.core.node.direct.rig import DirectCluster
 
 KEY = b"k"
 

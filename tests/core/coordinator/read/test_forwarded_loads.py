@@ -14,7 +14,7 @@ from dynacache.common.wire.messages import (
     REPORT,
     VALUE,
 )
-from tests.core.coordinator.direct.rig import plain
+from tests.core.node.direct.rig import plain
 from tests.local_reads import zoned
 
 KEY = b"page:1"

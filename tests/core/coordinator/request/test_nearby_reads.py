@@ -4,7 +4,7 @@ import pytest
 
 from dynacache.common.wire.messages import DONE, GET, GET_HITS, MISS, VALUE
 from dynacache.config import Config
-from tests.core.coordinator.direct.rig import plain
+from tests.core.node.direct.rig import plain
 from tests.fake_cluster import CLIENT
 from tests.local_reads import zoned
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.core.coordinator.direct.rig import without_direct_writes
+from tests.core.node.direct.rig import without_direct_writes
 from tests.fake_cluster import FakeCluster
 
 

@@ -9,7 +9,7 @@ from dynacache.config import Config, HintConfig, StorageSettings
 from dynacache.core.coordinator.write.group import BULK_BYTES
 from dynacache.errors import NotEnoughReplicas, OutOfMemory, ReplicasFull, TimedOut, Unconfirmed
 from dynacache.types import Level
-from tests.core.coordinator.direct.rig import without_direct_writes
+from tests.core.node.direct.rig import without_direct_writes
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message
 

@@ -8,7 +8,7 @@ import pytest
 from dynacache.common.wire.messages import DELETE, GET, INCREMENT, MISS, SET
 from dynacache.common.wire.requests import RID_AT, build
 from dynacache.types import Level
-from tests.core.coordinator.direct.rig import DirectCluster, key_of
+from tests.core.node.direct.rig import DirectCluster, key_of
 from tests.fake_cluster import FakeCluster
 
 

@@ -6,7 +6,7 @@ import pytest
 from dynacache.common.namespaces.names import qualify
 from dynacache.common.wire.messages import INCREMENT, PING
 from dynacache.config import Config
-from dynacache.core.coordinator.read.reconcile import Reconciler
+from dynacache.core.coordinator.upkeep.reconcile import Reconciler
 from dynacache.core.events import Blocked
 from dynacache.core.versioning.records import packed
 from dynacache.types import Level

@@ -1,0 +1,1 @@
+"""Scans, counts and exports of a namespace's keys. Start at ``scanner``."""
