@@ -160,7 +160,7 @@ class PeerReads:
 
     def _may_serve(self, queue: _Queue, needed_bytes: int) -> bool:
         waited_s = self.turn.now_s - queue.waiting[0].arrived_s
-        has_memory = self.workspace.claim(Use.REPLIES, needed_bytes) and queue.running_bytes <= self._window_bytes
+        has_memory = self.workspace.reserve(Use.REPLIES, needed_bytes) and queue.running_bytes <= self._window_bytes
         if queue.unsent_bytes > self._window_bytes:
             return waited_s > LINK_PATIENCE_S
         return has_memory or (waited_s > MEMORY_PATIENCE_S and not self._is_crowded(queue.waiting[0].key))

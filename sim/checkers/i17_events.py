@@ -169,7 +169,7 @@ def _found(case: Case, mint: Mint) -> bool:
     versions = decode(event.before).dots
     seen = resolve(versions, event.hybrid_ms)
     for dot in mint.superseded:
-        if dot != seen.base and dot not in seen.cells:
+        if dot != seen.base and dot not in seen.subtotals:
             continue
         arrivals = case.ledger.arrivals.get((event.key, dot), [])
         here = [change.event.sequence for change in arrivals if change.event.node_id == event.node_id]

@@ -11,7 +11,7 @@ from dynacache.common.versioning.layout import KIND_AT
 
 
 def decode(record: bytes, collections: Container[Dot] = ()) -> State:
-    """Decode a record, and name each counter cell after its latest increment.
+    """Decode a record, and name each subtotal after its latest increment.
 
     A cell keeps the dot of its first increment, while its actor's entry in the clock advances. The tombstone of a
     collection version can look like that of a cell, so the caller may name the dots of ``collections``.

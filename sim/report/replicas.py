@@ -151,7 +151,7 @@ def is_delete(version: Version) -> bool:
 def siblings_of(state: State) -> list[Dot]:
     """Return the plain values and deletes of a record, beginning with the one that decides a read."""
     seen = resolve(state.dots, None)
-    if seen.cells or seen.collections:
+    if seen.subtotals or seen.collections:
         return []
     deletes = sorted(dot for dot, version in state.dots.items() if is_delete(version))
     return [*deletes, *seen.losers] if seen.base is None else [seen.base, *seen.losers, *deletes]

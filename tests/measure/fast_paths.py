@@ -139,8 +139,8 @@ def write_cases(cluster, cache, http, redis):
     redis_increments = pipeline(cluster, redis, [(b"INCR", b"count:" + key) for key in KEYS[:16]], b":")
     redis_fields = pipeline(cluster, redis, [(b"HSET", b"hash:" + key, b"f", b"v") for key in KEYS[:16]], b":")
     new_keys = map(str, itertools.count())
-    no_first_cell = [(fast_paths, "enabled", False)]
-    no_first_cell += [(each, "is_first_write", lambda _: False) for each in (replica, overwrites)]
+    no_first_subtotal = [(fast_paths, "enabled", False)]
+    no_first_subtotal += [(each, "is_first_write", lambda _: False) for each in (replica, overwrites)]
     no_direct_write = [(server.node.direct_writes, "log", NoDirectWrites()) for server in servers]
     only_in_turns = [(server.loop, "backlog_until_s", math.inf) for server in servers]
     no_updates = [(server.node.dispatcher, "direct_updates", NoUpdates()) for server in servers]
@@ -161,9 +161,9 @@ def write_cases(cluster, cache, http, redis):
         "overwrites": (set_many, [(server.node.engine, "overwrites", GeneralMerges()) for server in servers]),
         "dominance": (first_overwrites, [(packed, "dominating", lambda *_: None)]),
         "successors": (partial(large_hash.set, "field0", VALUE[:40]), [(overwrites, "successor", lambda *_: None)]),
-        "first cell": (lambda: cache.increment(next(new_keys), ttl=60), no_first_cell),
+        "first subtotal": (lambda: cache.increment(next(new_keys), ttl=60), no_first_subtotal),
         "first writes": (lambda: cache.add(next(new_keys), VALUE), no_updates + only_in_turns),
-        "sealed records": (redis_fields, [(additions, "LIMIT_BYTES", 0)]),
+        "whole records": (redis_fields, [(additions, "LIMIT_BYTES", 0)]),
         "direct additions": (redis_increments, no_updates + only_in_turns),
         "addition between turns": (increment, only_in_turns),
         "all, by the switch": (partial(cache.hash("hash").set, "field", VALUE), [(fast_paths, "enabled", False)]),

@@ -79,7 +79,7 @@ async def test_unanswered_requests_keep_their_reservations():
 async def test_a_large_read_waits_for_its_working_memory_and_a_small_one_does_not(monkeypatch):
     async with limited() as bench, calling(bench) as caller, calling(bench) as other:
         claims = []
-        monkeypatch.setattr(Workspace, "claim", lambda _, use, size_bytes, connection: claims.append(size_bytes))
+        monkeypatch.setattr(Workspace, "reserve", lambda _, use, size_bytes, connection: claims.append(size_bytes))
         await caller.send(*gets(1))
         await bench.until(lambda: claims)
         await other.send([SET, 1, b"other", 1, b""])
@@ -92,7 +92,7 @@ async def test_a_large_read_waits_for_its_working_memory_and_a_small_one_does_no
 async def test_room_is_made_for_unsent_replies_that_were_guessed_too_small(monkeypatch):
     async with limited(nodes=2) as bench, calling(bench) as caller:
         claims = []
-        monkeypatch.setattr(Workspace, "claim", lambda _, use, size_bytes, connection: not claims.append(size_bytes))
+        monkeypatch.setattr(Workspace, "reserve", lambda _, use, size_bytes, connection: not claims.append(size_bytes))
         bench.core.answer = lambda message: [[VALUE, message[1], 1, bytes(12 * BUDGET)]]
         await caller.send(*gets(1))
         await bench.until(lambda: bench.core.received)

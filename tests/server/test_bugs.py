@@ -316,7 +316,7 @@ def test_a_request_that_always_raises_spares_its_like_in_the_same_turn(
     for key in keys:
         case.prepare(rig.links[node], key)
     monkeypatch.setattr(Orphans, "watch", lambda _: None)  # these are answered at once
-    if name == "conditional set":  # a claim applies no operation
+    if name == "conditional set":  # a direct add applies no operation
         for server in cluster.servers:
             monkeypatch.setattr(server.node.direct_writes, "log", NoDirectWrites())
     poison(monkeypatch, owner, method, subject)
@@ -353,7 +353,9 @@ def test_a_ballot_that_a_bug_has_hit_releases_its_keys(rig, monkeypatch, name, m
     case, key = CASES[name], next(rig.keys[0])
     rig.calm()
     case.prepare(rig.links[0], key)
-    monkeypatch.setattr(rig.cluster.servers[0].node.direct_writes, "log", NoDirectWrites())  # a claim has no ballot
+    monkeypatch.setattr(
+        rig.cluster.servers[0].node.direct_writes, "log", NoDirectWrites()
+    )  # a direct add has no ballot
     bugs = rig.cluster.bugs()
     original, hit = getattr(Ballot, method), []
 

@@ -93,7 +93,7 @@ def test_a_read_waits_for_memory_but_is_answered_in_time(monkeypatch, is_forward
         paced.entry = paced.owners[0]
         assert paced.cluster.nodes[paced.entry].engine.evictor.evict_one()
     claims = []
-    monkeypatch.setattr(Workspace, "claim", lambda _, use, size_bytes: claims.append((use, size_bytes // SIZE)))
+    monkeypatch.setattr(Workspace, "reserve", lambda _, use, size_bytes: claims.append((use, size_bytes // SIZE)))
     request = [GET, b"k"]
     assert paced.ask(request) == [None]
     assert claims[0] == (Use.REPLIES, 4)

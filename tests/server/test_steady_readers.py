@@ -30,7 +30,7 @@ def test_a_reader_is_disconnected_only_when_it_stops(limit, monkeypatch):
     admission.sent(reader, [], 0)
     admission.admit_reply(waiter, BUDGET // 10, lambda: None)
     admission.offer(waiter, [], 0, now_s)
-    admission.hold(holder, BUDGET // 8)  # the reader alone could not keep the other one waiting
+    admission.reserve_for_gateway(holder, BUDGET // 8)  # the reader alone could not keep the other one waiting
     if limit == "closing":
         transport.close(reader)
     check = admission.resume if limit == "buffers" else transport.sweep

@@ -109,32 +109,32 @@ def test_the_overwrite_of_a_shared_record_supersedes_it():
     assert packed.merge(first, second) == packed.merge(second, first) == second
 
 
-def test_a_node_claims_room_for_a_value_that_a_peer_reads(monkeypatch):
+def test_a_node_reserves_room_for_a_value_that_a_peer_reads(monkeypatch):
     with lockstep() as (cluster, cache):
         cache.set("large", LARGE, level="all")
         for server in cluster.servers:
             if server.node.counters.writes:
                 assert server.node.engine.evictor.evict_one()
-        claimed = {}
-        monkeypatch.setattr(Workspace, "claim", lambda _, use, size_bytes, *__: claimed.setdefault(use, size_bytes))
+        reserved = {}
+        monkeypatch.setattr(Workspace, "reserve", lambda _, use, size_bytes, *__: reserved.setdefault(use, size_bytes))
         assert cache.get("large", level="all") == LARGE
-    assert claimed[Use.REPLIES] // SIZE == 4
+    assert reserved[Use.REPLIES] // SIZE == 4
 
 
-def test_replicas_claim_room_while_a_value_arrives(monkeypatch):
-    claimed = {}
+def test_replicas_reserve_room_while_a_value_arrives(monkeypatch):
+    reserved = {}
 
-    def claim(workspace, use, size_bytes, connection=None):
+    def reserve(workspace, use, size_bytes, connection=None):
         if use is Use.PEERS:
-            claimed[workspace] = size_bytes / SIZE
+            reserved[workspace] = size_bytes / SIZE
         return True
 
     with lockstep() as (_, cache):
-        monkeypatch.setattr(Workspace, "claim", claim)
+        monkeypatch.setattr(Workspace, "reserve", reserve)
         cache.set("small", b"v", level="all")
-        assert not claimed
+        assert not reserved
         cache.set("large", LARGE, level="all")
-    assert list(claimed.values()) == pytest.approx([3, 3], abs=0.3)
+    assert list(reserved.values()) == pytest.approx([3, 3], abs=0.3)
 
 
 @pytest.mark.parametrize(

@@ -35,6 +35,6 @@ def _read_start(reply: Reply, _: object, __: int) -> float | None:
         return None
     versions = decode(reply[RESULT_AT]).dots
     seen = kernel.resolve(versions, now_ms=0)  # it does no harm to spare a counter that has expired
-    if not seen.cells:
+    if not seen.subtotals:
         return None
     return 0 if seen.base is None else number_of(versions[seen.base].flags, versions[seen.base].payload)

@@ -1,7 +1,7 @@
 """The register: a plain value, replaced as a whole. (HyperLogLog registers are in ``hyperloglog_registers``.)
 
 A read returns the payload of the winning version. The other versions are its siblings. A register can be the base that
-counter cells add to if it holds an integer, a finite float, or decimal digits as text or bytes.
+subtotals add to if it holds an integer, a finite float, or decimal digits as text or bytes.
 """
 
 import math

@@ -1,6 +1,6 @@
-"""The sum of counter cells.
+"""The sum of subtotals.
 
-It does not depend on their order, so replicas with the same cells return the same number.
+It does not depend on their order, so replicas with the same subtotals return the same number.
 """
 
 import math

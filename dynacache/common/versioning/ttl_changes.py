@@ -14,7 +14,7 @@ are the sides of a network partition, and the numbers are seconds.
    ``DEFAULT_TTL_TIME``). A touches a hash at 1, and B creates it at 2 with its namespace's default: A's TTL holds.
    Increments and appends pass that date on (``inherited_ttl_time``, and the fast path ``counters.count_on``).
 4. A TTL merges apart from the content, unless it was over before that was written (``with_later_ttl``). A touches a
-   counter at 1, and B increments it at 2: the sum has A's TTL. The cells of a counter share one TTL, and so do the
+   counter at 1, and B increments it at 2: the sum has A's TTL. The subtotals of a counter share one TTL, and so do the
    versions of a collection (``ttl_source``). ``kernel`` and ``expiry`` apply this.
 5. A sliding renewal lengthens the change that it continues, and keeps its date (``renews``). A read on A moves the
    expiry from 30 to 50, and B adds a member: all members live until 50. The fast path ``Settled.merge`` declines.
@@ -134,10 +134,10 @@ def with_later_ttl(version: Version, other: Version) -> Version:
     """Return a version with the TTL of another, if that is the later change and still applies to its content.
 
     The TTL of a STAMPED version merges apart from its content, so an increment or append does not undo a concurrent TTL
-    change. An expired cell keeps its subtotal for that, which makes the merge of such versions converge without being
+    change. An expired subtotal keeps its number for that, which makes the merge of such versions converge without being
     strictly associative.
 
-    A later TTL restores an expired cell. If that TTL has run out too, the cell expires again when it is stored.
+    A later TTL restores an expired subtotal. If that TTL has run out too, the subtotal expires again when it is stored.
     """
     if ttl_rank(other) <= ttl_rank(version) or _ends_before(other, version):
         return version
@@ -154,7 +154,7 @@ def with_later_ttl(version: Version, other: Version) -> Version:
 def with_continued_ttls(dots: Mapping[Dot, Version], dropped: Iterable[Version]) -> dict[Dot, Version]:
     """Apply the TTL changes that were made under one dot to the versions that continue it under another.
 
-    An appended value follows a change to the value that it has replaced. An expired cell follows a change that was
+    An appended value follows a change to the value that it has replaced. An expired subtotal follows a change that was
     made to its counter in time. A collection follows a renewal of the version that it has replaced.
     """
     changed = [version for version in dropped if version.flags & STAMPED]
@@ -180,28 +180,28 @@ def _extends_in_time(change: Version, expired: Version) -> bool:
 
 
 def has_subtotal(version: Version) -> bool:
-    """Return whether a version is the tombstone of an expired cell that a longer TTL can still bring back."""
+    """Return whether a version is the tombstone of an expired subtotal that a longer TTL can still bring back."""
     return version.kind == TOMBSTONE and bool(version.payload)
 
 
 def unexpired(tombstone: Version) -> Version:
-    """Return the counter cell that a tombstone with a subtotal was."""
+    """Return the subtotal that such a tombstone was."""
     tagged, created_ms, payload = msgpack.unpackb(tombstone.payload)
     flags = tombstone.flags & (MAY_BE_OUTLIVED | STAMPED) | tagged
     return Version(COUNTER, flags, tombstone.time, tombstone.created_ms, created_ms, payload, tombstone.ttl_time)
 
 
-def cells_expiry(dots: Mapping[Dot, Version], kind: int = COUNTER) -> int:
-    """Return the shared expiry of the counter cells or collection versions, or 0 if there is none."""
+def shared_expiry(dots: Mapping[Dot, Version], kind: int = COUNTER) -> int:
+    """Return the shared expiry of the subtotals or collection versions, or 0 if there is none."""
     source = ttl_source(dots, kind)
     return 0 if source is None else end_of(source)
 
 
 def ttl_source(dots: Mapping[Dot, Version], kind: int = COUNTER) -> Version | None:
-    """Return the version whose TTL the counter cells or collection versions share, or None if there are none.
+    """Return the version whose TTL the subtotals or collection versions share, or None if there are none.
 
-    It has the latest TTL change. Cells also follow a change that was made to the rest of their counter. Hidden versions
-    count only if there are no others.
+    It has the latest TTL change. Subtotals also follow a change that was made to the rest of their counter. Hidden
+    versions count only if there are no others.
     """
     versions = [version for version in dots.values() if version.kind == kind]
     if len(dots) < 2 or not versions:

@@ -12,7 +12,7 @@ below its size, so even the largest value gets its turn. Clients that hold an ex
 are disconnected. Peers are always read, because their messages complete the requests that hold the reservations. Only
 their large reads wait (``server.peer_reads``).
 
-One slow download counts for at most half of its pool, so it cannot keep all other reads waiting. Those still claim
+One slow download counts for at most half of its pool, so it cannot keep all other reads waiting. Those still reserve
 working memory for all of it.
 
 The size of a value on another node is guessed from the connection's earlier replies. If that guess is small, one such
@@ -21,7 +21,7 @@ get at a time passes at once too.
 A large slice also waits until the node has made room for serving it. A large reply that a gateway has built by
 itself waits for a pool like a read of its size.
 
-A gateway that converts or sends replies over several turns *holds* their memory. When it needs more, it goes first in
+A gateway that converts or sends replies over several turns reserves their memory. When it needs more, it goes first in
 the same pool, and what it holds is not counted meanwhile. Otherwise holders that fill a pool would wait for each other.
 """
 
@@ -105,7 +105,7 @@ class _Flow:
     reserved: dict[int, int] = attrs.field(factory=dict)
     """Bytes by request id."""
     guessed: set[int] = attrs.field(factory=set)
-    held_bytes: int = 0
+    gateway_bytes: int = 0
     charged_bytes: int = 0
     """Reservations, held replies and unsent output, as counted in ``pool``."""
     input_bytes: int = 0
@@ -127,7 +127,7 @@ class _Flow:
     def wait_for(self, pool: _Pool, *, goes_first: bool) -> None:
         """Join the queue of a pool."""
         self.queue = pool
-        if goes_first or self.held_bytes:
+        if goes_first or self.gateway_bytes:
             pool.waiting = {self: None, **pool.waiting}
         else:
             pool.waiting[self] = None
@@ -206,7 +206,7 @@ class Admission:
         self._workspace = workspace
         self.subscribers.value_limit_bytes = sizes.value_limit_bytes
         self.subscribers.free_bytes = partial(workspace.free_bytes, Use.BUFFERS)
-        self.subscribers.claim = partial(workspace.claim, Use.BUFFERS)
+        self.subscribers.reserve = partial(workspace.reserve, Use.BUFFERS)
 
     def hold_all(self, hold: bool) -> None:
         """Keep every request waiting, or stop doing so."""
@@ -249,7 +249,7 @@ class Admission:
             flow.backlog += messages
         flow.partial_bytes = reader.pending_bytes
         if flow.partial_bytes > SMALL_BYTES and self._workspace is not None:
-            flow.lacks_room = not self._claim(flow, ARRIVING_REQUEST_COPIES * reader.arriving_bytes)
+            flow.lacks_room = not self._make_room(flow, ARRIVING_REQUEST_COPIES * reader.arriving_bytes)
         return self._admit(flow, now_s)
 
     def learn(self, connection: Connection, replies: list[Message]) -> None:
@@ -273,7 +273,7 @@ class Admission:
             self._sending_peers = {each for each in self._sending_peers if each.reader.arriving_bytes}
             self._sending_peers.add(connection)
             sizes = [each.reader.arriving_bytes for each in self._sending_peers]
-            self._workspace.claim(Use.PEERS, sum(sizes) + (PEER_MESSAGE_COPIES - 1) * max(sizes))
+            self._workspace.reserve(Use.PEERS, sum(sizes) + (PEER_MESSAGE_COPIES - 1) * max(sizes))
 
     def unsent_bytes(self, number: ConnectionId) -> int:
         """Return the buffer memory of a connection that has unsent output, or 0."""
@@ -291,11 +291,11 @@ class Admission:
         flow.reply = None  # it stays charged until `sent`
         return True
 
-    def hold(self, connection: Connection, size_bytes: int) -> None:
-        """Set the memory that a gateway holds for a connection's response."""
+    def reserve_for_gateway(self, connection: Connection, size_bytes: int) -> None:
+        """Set the memory that a gateway needs for a connection's response."""
         if connection.open:
             flow = self._flow(connection)
-            flow.held_bytes = size_bytes
+            flow.gateway_bytes = size_bytes
             self._update(flow)
 
     def writable(self, connection: Connection, now_s: float) -> list[Message]:
@@ -324,7 +324,7 @@ class Admission:
             _correct_guess(connection, frame_bytes // guesses)
         self._update(flow)
         if guesses and flow.pool.used_bytes > self._pool_bytes:  # the guesses were too low
-            self._claim(flow, flow.pool.used_bytes)
+            self._make_room(flow, flow.pool.used_bytes)
 
     def resume(self, now_s: float) -> list[Received]:
         """Return the slices of connections that waited for their turn or for a pool. Call it last in a turn."""
@@ -374,7 +374,7 @@ class Admission:
             return self._uploader is None or not self.is_input_full
         if pool is self._writes and self.transport.is_replication_behind():
             return False
-        if pool.wanted_bytes and (not pool.waiting or self._claim(next(iter(pool.waiting)), pool.wanted_bytes)):
+        if pool.wanted_bytes and (not pool.waiting or self._make_room(next(iter(pool.waiting)), pool.wanted_bytes)):
             pool.wanted_bytes = 0
         return pool.counted_bytes(self._pool_bytes // 2) < self._pool_bytes and not pool.wanted_bytes
 
@@ -460,7 +460,7 @@ class Admission:
         sizes, guessed, written_bytes = self._sizes.estimate(paced, room_bytes, guess_bytes, flow.request_bytes)
         total_bytes = sum(sizes)
         pool = self._pool_for(flow, total_bytes, written_bytes)
-        if not self._may_reserve(pool, granted, flow.held_bytes + reserved_bytes + total_bytes):
+        if not self._may_reserve(pool, granted, flow.gateway_bytes + reserved_bytes + total_bytes):
             flow.wait_for(pool, goes_first=self.is_gathering(flow.connection.number))
             return []
         if total_bytes > SMALL_BYTES and not self._has_memory(flow, pool, sizes):
@@ -477,7 +477,7 @@ class Admission:
 
     def _admit_built(self, flow: _Flow, reply: _BuiltReply, granted: _Pool | None) -> None:
         pool = self._pool_for(flow, reply.size_bytes, written_bytes=0)
-        if self._may_reserve(pool, granted, flow.held_bytes + flow.reserved_bytes() + reply.size_bytes):
+        if self._may_reserve(pool, granted, flow.gateway_bytes + flow.reserved_bytes() + reply.size_bytes):
             flow.move_to(pool)
             reply.is_admitted = True
             reply.wake()
@@ -485,7 +485,7 @@ class Admission:
             flow.wait_for(pool, goes_first=False)
 
     def _pool_for(self, flow: _Flow, total_bytes: int, written_bytes: int) -> _Pool:
-        if flow.held_bytes:
+        if flow.gateway_bytes:
             return flow.pool
         if 2 * written_bytes > total_bytes:
             return self._writes
@@ -502,12 +502,12 @@ class Admission:
         if self._input.waiting:  # the next upload arrives meanwhile, in a buffer and as a request
             others_bytes += 2 * sum(sizes)
         size_bytes = self._sizes.working_bytes(flow.backlog, sizes) + others_bytes
-        pool.wanted_bytes = 0 if self._claim(flow, size_bytes) else size_bytes
+        pool.wanted_bytes = 0 if self._make_room(flow, size_bytes) else size_bytes
         return not pool.wanted_bytes
 
-    def _claim(self, flow: _Flow, size_bytes: int) -> bool:
+    def _make_room(self, flow: _Flow, size_bytes: int) -> bool:
         assert self._workspace is not None, "no request is large before there is a node"
-        return self._workspace.claim(Use.BUFFERS, size_bytes, flow.connection.number)
+        return self._workspace.reserve(Use.BUFFERS, size_bytes, flow.connection.number)
 
     def _is_ready(self, flow: _Flow) -> bool:
         is_queued = flow.queue is not None or flow.connection.number in self.pacing.waiting
@@ -518,8 +518,8 @@ class Admission:
         """Bring the pools and the watched events in line with what a flow holds."""
         connection = flow.connection
         input_bytes = flow.partial_bytes + len(flow.backlog) * (flow.request_bytes + MESSAGE_BYTES)
-        held_bytes = 0 if flow.queue is flow.pool else flow.held_bytes
-        self._charge(flow, flow.reserved_bytes() + held_bytes + connection.output_bytes, input_bytes)
+        gateway_bytes = 0 if flow.queue is flow.pool else flow.gateway_bytes
+        self._charge(flow, flow.reserved_bytes() + gateway_bytes + connection.output_bytes, input_bytes)
         is_uploading = flow.partial_bytes > SMALL_BYTES and not flow.has_waiting()
         if flow.queue is self._input and not is_uploading:  # a dialect can finish with what it has read
             del self._input.waiting[flow]
@@ -584,7 +584,7 @@ class Admission:
         victims: set[_Flow] = set()
         for pool in pools:
             victims |= self._if_half_a_pool(
-                {flow: flow.held_bytes + flow.connection.output_bytes for flow in stalled if flow.pool is pool}
+                {flow: flow.gateway_bytes + flow.connection.output_bytes for flow in stalled if flow.pool is pool}
             )
         if self.is_input_full:
             blocking = [flow for flow in stalled if flow.backlog or self._input.waiting]

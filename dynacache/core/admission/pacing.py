@@ -1,10 +1,10 @@
 """Paces clients' writes, so that too many of them make a node slower and do not bring it down.
 
-A write starts if the turn has room for it, and its coordinator has credit (``lanes``). Otherwise it stays in its
+A write starts if the turn has room for it, and its coordinator has credit (``paces``). Otherwise it stays in its
 connection's backlog, with the requests behind it, and the connection queues for that coordinator. The coordinators take
 turns, and so do the connections of each. ``shedding`` refuses the writes that wait for too long.
 
-Costly reads are paced in the same way. Each kind of traffic has a *lane* of its own, with those limits. So reads never
+Costly reads are paced in the same way. Each kind of traffic has a *pace* of its own, with those limits. So reads never
 queue behind writes, and a single write never queues behind bulk loads. Native requests, which cannot wait for long,
 never queue behind those of Redis and HTTP clients, which can.
 
@@ -26,7 +26,7 @@ import attrs
 from dynacache.common.wire.messages import GET_HITS
 from dynacache.common.wire.requests import RID_AT, only_reads
 from dynacache.core.admission.coordinators import Coordinators, NoCoordinators
-from dynacache.core.admission.lanes import Credit, Lane
+from dynacache.core.admission.paces import Credit, Pace
 from dynacache.core.admission.ports import Connection
 from dynacache.core.admission.request_costs import cost_of, costs_in, key_count
 from dynacache.core.events import ConnectionId, Message
@@ -55,15 +55,15 @@ class PacingStatistics:
 
 
 class _Traffic(NamedTuple):
-    """What the requests of a lane have in common."""
+    """What the requests of a pace have in common."""
 
     is_read: bool
     is_bulk: bool
     is_native: bool
 
 
-def _new_lanes() -> dict[tuple[bool, bool, bool], Lane]:
-    return {_Traffic(*flags): Lane() for flags in product((False, True), repeat=len(_Traffic._fields))}
+def _new_paces() -> dict[tuple[bool, bool, bool], Pace]:
+    return {_Traffic(*flags): Pace() for flags in product((False, True), repeat=len(_Traffic._fields))}
 
 
 _Started = tuple[Credit, float, int]
@@ -82,7 +82,7 @@ class Pacing:
     turn: int = attrs.field(default=0, init=False)
     """The loop raises this after it has collected a turn's requests."""
     saturated_until_s: float = attrs.field(default=-math.inf, init=False)
-    _lanes: dict[tuple[bool, bool, bool], Lane] = attrs.field(factory=_new_lanes, init=False)
+    _paces: dict[tuple[bool, bool, bool], Pace] = attrs.field(factory=_new_paces, init=False)
 
     def start_all(self, connection: Connection, messages: list[Message]) -> bool:
         """Start the requests of a connection without a backlog, unless some must wait. Return whether they started."""
@@ -90,13 +90,13 @@ class Pacing:
         if not costs:
             return True
         total = sum(costs.values())
-        lane = self._lane_for(connection, messages[min(costs)], len(messages), total)
-        if total > lane.room(self.turn) or (lane.queues and lane.next_queue()):
+        pace = self._pace_for(connection, messages[min(costs)], len(messages), total)
+        if total > pace.room(self.turn) or (pace.queues and pace.next_queue()):
             return False
         rooms: dict[Credit, float] = {}
         writes = []
         for at, cost in costs.items():
-            credit = lane.credits[self.coordinators.of(messages[at])]
+            credit = pace.credits[self.coordinators.of(messages[at])]
             room = rooms[credit] if credit in rooms else credit.room()
             if cost > room:
                 return False
@@ -114,12 +114,12 @@ class Pacing:
         first = next(filter(cost_of, backlog), None)
         if first is None:
             return len(backlog)
-        lane = self._lane_of_backlog(connection, backlog, first)
-        share = lane.share(self.turn) if has_turn or not lane.next_queue() else 0
+        pace = self._pace_of_backlog(connection, backlog, first)
+        share = pace.share(self.turn) if has_turn or not pace.next_queue() else 0
         begun: set[Credit] = set()
         for at, cost in costs_in(backlog):
-            credit = lane.credits[self.coordinators.of(backlog[at])]
-            overdraft = lane.overdraft() if credit in begun else 0
+            credit = pace.credits[self.coordinators.of(backlog[at])]
+            overdraft = pace.overdraft() if credit in begun else 0
             if share <= 0 or credit.room() + overdraft <= 0:
                 if not at:
                     self.queue(connection, backlog)
@@ -133,19 +133,19 @@ class Pacing:
         """Let a connection wait for its next share, or keep its place. Its backlog has a request with a cost."""
         first = next(filter(cost_of, backlog))
         before = self.waiting.get(connection.number)
-        lane = self._lane_of_backlog(connection, backlog, first) if before is None else before.lane
-        credit = lane.credits[self.coordinators.of(first)]
+        pace = self._pace_of_backlog(connection, backlog, first) if before is None else before.pace
+        credit = pace.credits[self.coordinators.of(first)]
         if credit is not before:
             self.leave_queue(connection.number)
             credit.waiting[connection.number] = None
-            lane.queues[credit] = None
+            pace.queues[credit] = None
             self.waiting[connection.number] = credit
 
     def turns(self) -> Iterator[ConnectionId]:
         """Take waiting connections out of their queues, for as long as there is room."""
-        for lane in self._lanes.values():
-            while lane.queues and lane.room(self.turn) > 0 and (credit := lane.next_queue()):
-                lane.queues[credit] = lane.queues.pop(credit)  # it goes last
+        for pace in self._paces.values():
+            while pace.queues and pace.room(self.turn) > 0 and (credit := pace.next_queue()):
+                pace.queues[credit] = pace.queues.pop(credit)  # it goes last
                 connection = next(iter(credit.waiting))
                 self.leave_queue(connection)
                 yield connection
@@ -156,7 +156,7 @@ class Pacing:
 
     def has_turns(self) -> bool:
         """Return whether a waiting connection could start writes now."""
-        return any(lane.queues and lane.room(self.turn) > 0 and lane.next_queue() for lane in self._lanes.values())
+        return any(pace.queues and pace.room(self.turn) > 0 and pace.next_queue() for pace in self._paces.values())
 
     def answered(self, connection: ConnectionId, replies: list[Message]) -> None:
         """Release the credit of the writes that these replies answer."""
@@ -175,7 +175,7 @@ class Pacing:
         if credit := self.waiting.pop(connection, None):
             del credit.waiting[connection]
             if not credit.waiting:
-                del credit.lane.queues[credit]
+                del credit.pace.queues[credit]
 
     def closed(self, connection: ConnectionId) -> None:
         """Forget a connection."""
@@ -187,16 +187,16 @@ class Pacing:
         """Follow distances and the rates of answers, and stop counting stuck writes. Call it while connections wait."""
         travel_times_s = self.coordinators.travel_times_s()
         has_stalled_peer = self.coordinators.has_stalled_peer()
-        for lane in self._lanes.values():
-            for node_id, credit in list(lane.credits.items()):
+        for pace in self._paces.values():
+            for node_id, credit in list(pace.credits.items()):
                 credit.travel_s = travel_times_s.get(node_id, 0.0)
-                if lane.queues and (credit.waiting or credit.unanswered_cost):
+                if pace.queues and (credit.waiting or credit.unanswered_cost):
                     credit.measure(now_s)
                 if has_stalled_peer or now_s >= credit.period_began_s + STUCK_S + credit.travel_s:
                     credit.period += 1
                     credit.period_began_s = now_s
                 if node_id not in travel_times_s and not (credit.waiting or credit.unanswered_cost):
-                    del lane.credits[node_id]
+                    del pace.credits[node_id]
         self._release_stuck()
 
     def note_saturation(self, now_s: float) -> None:
@@ -211,17 +211,17 @@ class Pacing:
         self.statistics.waited_writes += count
         self.statistics.waited_s += count * waited_s
 
-    def _lane_of_backlog(self, connection: Connection, backlog: list[Message], first: Message) -> Lane:
+    def _pace_of_backlog(self, connection: Connection, backlog: list[Message], first: Message) -> Pace:
         count = len(backlog)
         cost = sum(map(cost_of, backlog)) if count <= INTERACTIVE_MESSAGES else count
-        return self._lane_for(connection, first, count, cost)
+        return self._pace_for(connection, first, count, cost)
 
-    def _lane_for(self, connection: Connection, sample: Message, count: int, cost: float) -> Lane:
+    def _pace_for(self, connection: Connection, sample: Message, count: int, cost: float) -> Pace:
         if connection.number in self.unanswered:
             cost += len(self.unanswered[connection.number])
         is_bulk = count > INTERACTIVE_MESSAGES or cost > INTERACTIVE_COST
         is_read = sample[0] == GET_HITS or only_reads(sample)
-        return self._lanes[is_read, is_bulk, connection.dialect is None]
+        return self._paces[is_read, is_bulk, connection.dialect is None]
 
     def _start(self, connection: ConnectionId, write: Message, credit: Credit, cost: float) -> None:
         unanswered = self.unanswered.setdefault(connection, {})

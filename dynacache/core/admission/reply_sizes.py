@@ -163,7 +163,7 @@ class ReplySizes:
         kept_bytes = most_bytes = 0
         for message, size in zip(messages, sizes, strict=False):
             if size > _PLAIN_BYTES and _is_listing(message):
-                continue  # a listing claims memory as it grows
+                continue  # a listing reserves memory as it grows
             if size > self.value_limit_bytes and self._is_too_large(message):
                 continue
             kept_bytes += size

@@ -38,7 +38,7 @@ class SlowSubscribers:
     """Infinite on a node without a limit."""
     free_bytes: Callable[[], float] = lambda: 0
     """Returns what the process can take without evicting anything."""
-    claim: Callable[[int], object] = lambda _: None
+    reserve: Callable[[int], object] = lambda _: None
     """Makes the store shrink for this much output now. It would otherwise wait to see whether the output lasts."""
     behind: dict[ConnectionId, Connection] = attrs.field(factory=dict, init=False)
     """The one that has been behind for longest is first. Remove a connection when it has no more output."""
@@ -74,7 +74,7 @@ class SlowSubscribers:
             self.transport.lose(connection)
             lost_count += 1
         if held_bytes > self.free_bytes():
-            self.claim(held_bytes)
+            self.reserve(held_bytes)
         if lost_count:
             fields = {"clients": lost_count, "reason": "subscribers did not keep up with their messages"}
             self.transport.note(Note("client.disconnected", fields, "warning"))

@@ -1,16 +1,17 @@
 """The counter CRDT, after riak_dt's embedded counter and Almeida et al.
 
-Each actor keeps one cell with its subtotal. The value is the sum of the visible cells, plus the winning register if
+Each actor keeps one *subtotal*. The value is the sum of the visible subtotals, plus the winning register if
 that is a number. An increment that would leave 64 signed bits is refused. A sum that leaves them in a merge is clamped
 when read.
 
-A set or delete supersedes the cells that it saw. An increment advances the clock but keeps its cell's dot, so it is
-superseded with the subtotal that it adds to. Under a new dot it would bring that subtotal back. A cell that the set or
-delete has not seen at all survives, so a coordinator begins one when it loses an owner (``transaction.subtotals``).
+A set or delete supersedes the subtotals that it saw. An increment advances the clock but keeps its subtotal's dot, so
+it is superseded with the number that it adds to. Under a new dot it would bring that number back. A subtotal that the
+set or delete has not seen at all survives, so a coordinator begins one when it loses an owner
+(``transaction.subtotals``).
 
-A key has one TTL, which an increment sets on every cell and on the register (``ttl_changes``). A cell also inherits the
-key's tags. After an invalidation, an actor's next cell starts at zero. If the actor missed the invalidation, its whole
-cell is invalidated later (``invalidation_rules``).
+A key has one TTL, which an increment sets on every subtotal and on the register (``ttl_changes``). A subtotal also
+inherits the key's tags. After an invalidation, an actor's next subtotal starts at zero. If the actor missed the
+invalidation, its whole subtotal is invalidated later (``invalidation_rules``).
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -51,7 +52,7 @@ from dynacache.common.versioning.totals import Number, total
 from dynacache.core.datatypes.emptiness import is_emptied
 from dynacache.core.datatypes.sums import bounded, bounded_total, check_increment
 from dynacache.core.versioning.invalidation_rules import oldest_of
-from dynacache.core.versioning.records.counters import count_on, first_cell
+from dynacache.core.versioning.records.counters import count_on, first_subtotal
 from dynacache.core.versioning.records.packed import mint, split
 from dynacache.errors import WrongType
 
@@ -59,9 +60,9 @@ _unpack = msgpack.unpackb
 _OWN: Final = bytes((OWN_BASE,))
 
 
-def payload_of(base: Version | None, cells: Iterable[Version]) -> bytes:
-    """Return the msgpack of the cells' sum, plus the base register if that is a number."""
-    numbers = [_number(cell) for cell in cells]
+def payload_of(base: Version | None, subtotals: Iterable[Version]) -> bytes:
+    """Return the msgpack of the subtotals' sum, plus the base register if that is a number."""
+    numbers = [_number(subtotal) for subtotal in subtotals]
     below = None if base is None else number_of(base.flags, base.payload)
     return pack(total(numbers if below is None else [below, *numbers]))
 
@@ -86,8 +87,8 @@ def increment(
     key's newest invalidation time for some tags.
 
     Two options are for a coordinator that cannot ask all owners. With ``ttl_yields`` the TTL gets no date, so that
-    the TTL of an existing counter wins. With ``spares_expired``, the cells that have expired here are not superseded,
-    because the other owners may have extended them.
+    the TTL of an existing counter wins. With ``spares_expired``, the subtotals that have expired here are not
+    superseded, because the other owners may have extended them.
 
     Raises InvalidRequest for a bad ``delta`` or an overflow, and WrongType if the value is not a number.
     """
@@ -105,29 +106,29 @@ def increment(
     below = _base_number(state, seen)
     dot = mint(old, state, None, issuer, time)
     spared = _first_expired(state, now_ms) if spares_expired else {}
-    if spared and any(actor == dot[0] for actor, _ in spared):  # an actor has one cell, and this one's may return
+    if spared and any(actor == dot[0] for actor, _ in spared):  # an actor has one subtotal, and this one's may return
         dot = mint(None, state, None, issuer, time)
     parts = seen.parts if ttl is None or ttl_yields else seen.with_siblings
     if ttl is None:
         expire_ms = _held_expiry(state, seen)
-    own_dot = next((cell for cell in seen.cells if cell[0] == dot[0]), None)
+    own_dot = next((subtotal for subtotal in seen.subtotals if subtotal[0] == dot[0]), None)
     own = None if own_dot is None else state.dots[own_dot]
-    cell_sum = bounded(delta if own is None else _number(own) + delta)
-    others = [_number(state.dots[cell]) for cell in seen.cells if cell[0] != dot[0]]
-    value = bounded_total([*([] if below is None else [below]), *others, cell_sum])
+    own_sum = bounded(delta if own is None else _number(own) + delta)
+    others = [_number(state.dots[subtotal]) for subtotal in seen.subtotals if subtotal[0] != dot[0]]
+    value = bounded_total([*([] if below is None else [below]), *others, own_sum])
     tags = _seen_tags(state, seen)
-    flags = _flags_of_cell(state, expire_ms, tags, history_unknown)
-    # Round up, so that an earlier invalidation in the same millisecond does not remove the cell.
+    flags = _flags_of_subtotal(state, expire_ms, tags, history_unknown)
+    # Round up, so that an earlier invalidation in the same millisecond does not remove the subtotal.
     began_ms = time >> COUNTER_BITS if own is None else -(-oldest_of(own) >> COUNTER_BITS)
     if own is not None and tags and tags != packed_tags(own.flags, own.payload):
-        # The cell gains tags, whose earlier invalidations must not cover it.
+        # The subtotal gains tags, whose earlier invalidations must not cover it.
         began_ms = max(began_ms, (invalidated_until(tags_of(TAGGED, tags)) >> COUNTER_BITS) + 1)
     if len(seen.parts) < len(state.dots):  # what is visible has not expired
         state = expiry.expire(state, now_ms)
     state, ttl_time = _with_ttl(state, parts, expire_ms, time, ttl is None or ttl_yields)
-    cell = Version(COUNTER, flags | STAMPED, time, expire_ms, began_ms, tags + pack(cell_sum), ttl_time)
+    subtotal = Version(COUNTER, flags | STAMPED, time, expire_ms, began_ms, tags + pack(own_sum), ttl_time)
     is_in_place = own is not None and time > own.time
-    return *split(_with_cell(state, dot, own_dot if own_dot and is_in_place else dot, cell, spared)), value
+    return *split(_with_subtotal(state, dot, own_dot if own_dot and is_in_place else dot, subtotal, spared)), value
 
 
 def _create(
@@ -137,12 +138,12 @@ def _create(
     actor = issuer.new_actor(issuer.writer, time, {})
     flags = STAMPED | MAY_BE_OUTLIVED if expire_ms and history_unknown else STAMPED
     ttl_time = 0 if expire_ms is None or ttl_yields else time
-    sent = first_cell(actor, flags, time, expire_ms or 0, time >> COUNTER_BITS, delta, ttl_time)
+    sent = first_subtotal(actor, flags, time, expire_ms or 0, time >> COUNTER_BITS, delta, ttl_time)
     return _OWN + sent[1:], sent, delta
 
 
-def _flags_of_cell(state: State, expire_ms: int, tags: bytes, history_unknown: bool) -> int:
-    """Return the flags of a new cell. It must leave a tombstone if an older version could outlast its TTL or tags."""
+def _flags_of_subtotal(state: State, expire_ms: int, tags: bytes, history_unknown: bool) -> int:
+    """Return a new subtotal's flags. It must leave a tombstone if an older version could outlast its TTL or tags."""
     flags = MAY_BE_OUTLIVED if expire_ms and (history_unknown or kernel.outlives(state.dots, expire_ms)) else 0
     if not tags:
         return flags
@@ -176,13 +177,13 @@ def _with_ttl(state: State, parts: Sequence[Dot], expire_ms: int, time: int, is_
     return ttl_changes.with_expiry(state, parts, expire_ms, ttl_time, STAMPED), ttl_time
 
 
-def _number(cell: Version) -> Number:
-    number: Number = _unpack(cell.payload[value_start(cell.flags, cell.payload, 0) :])
+def _number(subtotal: Version) -> Number:
+    number: Number = _unpack(subtotal.payload[value_start(subtotal.flags, subtotal.payload, 0) :])
     return number
 
 
 def _seen_tags(state: State, seen: Resolution) -> bytes:
-    """Return the packed tags of the visible number. A new cell inherits them, to be invalidated with it."""
+    """Return the packed tags of the visible number. A new subtotal inherits them, to be invalidated with it."""
     return union_tags([packed_tags(state.dots[part].flags, state.dots[part].payload) for part in seen.parts])
 
 
@@ -199,14 +200,14 @@ def _base_number(state: State, seen: Resolution) -> Number | None:
 
 def _held_expiry(state: State, seen: Resolution) -> int:
     """Return the expiry of the visible number, or 0."""
-    expiries = [ttl_changes.cells_expiry(state.dots)] if seen.cells else []
+    expiries = [ttl_changes.shared_expiry(state.dots)] if seen.subtotals else []
     if seen.base is not None:
         expiries.append(state.dots[seen.base].expire_ms)
     return reduce(ttl_changes.longest, expiries) if expiries else 0
 
 
-def _with_cell(state: State, minted: Dot, dot: Dot, cell: Version, spared: dict[Dot, Version]) -> State:
-    """Advance the clock to ``minted``, replace the actor's cell, and drop the tombstones that no longer matter."""
+def _with_subtotal(state: State, minted: Dot, dot: Dot, subtotal: Version, spared: dict[Dot, Version]) -> State:
+    """Advance the clock to ``minted``, replace the actor's subtotal, and drop the tombstones that no longer matter."""
     registers = any(version.kind == REGISTER for version in state.dots.values())
     fills = any(version.flags & FILL for version in state.dots.values())
     dots = {
@@ -214,12 +215,12 @@ def _with_cell(state: State, minted: Dot, dot: Dot, cell: Version, spared: dict[
         for held, version in state.dots.items()
         if not (version.kind == COUNTER and held[0] == dot[0]) and _is_needed(version, registers, fills)
     }
-    dots[dot] = cell
+    dots[dot] = subtotal
     return closed(State({**state.context, dot[0]: minted[1]}, state.cloud, spared | dots))
 
 
 def _is_needed(version: Version, registers: bool, fills: bool) -> bool:
-    """Return whether a version must be kept beside a new cell.
+    """Return whether a version must be kept beside a new subtotal.
 
     A blind delete hides older versions, any delete hides concurrent fills, and an expired register hides only older
     registers. A collection is replaced.

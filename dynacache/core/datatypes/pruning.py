@@ -58,7 +58,7 @@ def prune(record: bytes, floor: int, *, sums_retired: bool = True) -> bytes:
 def _summed(
     cells: list[bytes], is_old: Callable[[Actor], bool], hidden: tuple[int, Dot], mark: int, add: _Sum
 ) -> Cells:
-    """Add a member's old increments into the oldest, by the rule for counter cells."""
+    """Add a member's old increments into the oldest, by the rule for subtotals."""
     kept: list[bytes] = []
     latest: dict[Actor, bytes] = {}
     for cell in cells:  # in dot order, and an actor's later increment includes its earlier ones

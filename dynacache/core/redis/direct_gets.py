@@ -24,7 +24,7 @@ from dynacache.core.redis.client import Client
 from dynacache.core.redis.commands import dispatch
 from dynacache.core.redis.gathered_gets import GatheredGets, are_plain
 from dynacache.core.redis.mapping import value_bytes
-from dynacache.core.redis.plans import Ask, Plan, Script
+from dynacache.core.redis.plans import Ask, Plan, Steps
 from dynacache.core.redis.read_keys import ESCAPED, keys_of_gets, keys_of_mget
 from dynacache.core.redis.replies import ENCODED_NULL, encode
 from dynacache.core.redis.slots import Slots
@@ -54,8 +54,8 @@ class DirectGets:
     """Takes the slot, key, flags and payload of a get that is unanswered or compressed."""
     finish_mget: Callable[[int, Sequence[bytes], Sequence[int], Sequence[bytes | None]], None]
     """Takes the slot, words, flags and payloads of an ``MGET`` with a key that is unanswered or not raw."""
-    start_script: Callable[[int, Script[Any]], None]
-    """Takes the slot and script of an ``MGET`` whose other keys are gathered."""
+    start_steps: Callable[[int, Steps[Any]], None]
+    """Takes the slot and generator of an ``MGET`` whose other keys are gathered."""
     start_plan: Callable[[int, Sequence[bytes], Plan], None] = lambda slot, words, plan: None
     """Takes the slot, words and plan of a collection's read that needs a turn."""
     read: Callable[[Message], Message | None] = lambda request: None
@@ -122,7 +122,7 @@ class DirectGets:
             return 1
         self.client.time_command(slot, words)
         if is_gathered:
-            self.start_script(slot, self._gathered.run(words, keys, flags, payloads))
+            self.start_steps(slot, self._gathered.run(words, keys, flags, payloads))
         else:
             self.finish_mget(slot, words, flags, payloads)
         return 1

@@ -13,7 +13,7 @@ from typing import Any, Final, NamedTuple
 import msgpack
 
 from dynacache.common.versioning.attachments import TAGS_LIMIT
-from dynacache.core.redis.plans import Cost, Script
+from dynacache.core.redis.plans import Cost, Steps
 from dynacache.core.redis.replies import SLICE_COUNT, CommandError, slices_of
 
 _MARK: Final = b"\xffdyna"
@@ -64,7 +64,7 @@ def unseal(payload: bytes) -> memoryview:
     return content[len(_HEADER) :]
 
 
-def encode_dump(dump: Dump) -> Script[bytes]:
+def encode_dump(dump: Dump) -> Steps[bytes]:
     """Return the payload of a key."""
     pack = msgpack.Packer().pack
     parts = list(map(pack, [dump.type_code, len(dump.tags), len(dump.items), *dump.tags]))
@@ -74,7 +74,7 @@ def encode_dump(dump: Dump) -> Script[bytes]:
     return seal(parts)
 
 
-def decode_dump(stream: memoryview) -> Script[Dump]:
+def decode_dump(stream: memoryview) -> Steps[Dump]:
     """Decode what `unseal` has returned. Raises CommandError. The caller checks the type, the items and the tags."""
     size_bytes = len(stream)
     yield Cost(size_bytes=size_bytes, built_bytes=_COPIES * size_bytes)

@@ -28,7 +28,7 @@ from dynacache.core.redis.blocking import behind_blocked
 from dynacache.core.redis.client import Client
 from dynacache.core.redis.lua.budget import EXCEEDED
 from dynacache.core.redis.misescaped import with_misescaped
-from dynacache.core.redis.plans import Ask, Plan, Script, Sleep, is_script, run
+from dynacache.core.redis.plans import Ask, Plan, Sleep, Steps, is_steps, run
 from dynacache.core.redis.programs import COMMAND_WORK_LIMIT, LANGUAGE, WRITE_WORK
 from dynacache.core.redis.replies import CommandError, Encoded, translated
 from dynacache.core.redis.stepwise import stepwise, with_memory
@@ -93,7 +93,7 @@ def plan_of(client: Client, command: Command, words: Sequence[bytes]) -> Plan:
         return translated(error)
 
 
-def _after_blocked(client: Client, keys: list[bytes], command: Command, words: Sequence[bytes]) -> Script[Any]:
+def _after_blocked(client: Client, keys: list[bytes], command: Command, words: Sequence[bytes]) -> Steps[Any]:
     yield from behind_blocked(client, keys)
     return (yield from run(_whole_plan(client, command, words)))
 
@@ -162,13 +162,13 @@ def _as_steps(job: _Job) -> Plan:
     client, command, words = job.client, job.command, job.words
     unstarted = [job.plan]
 
-    def start() -> Script[Any]:
+    def start() -> Steps[Any]:
         return run(unstarted.pop() if unstarted else command.handler(client, *words[command.words :]))
 
     return in_one_step(client, client.keys(command, words), words, start, job.is_read)
 
 
-def _on_many_keys(job: _Job) -> Script[Any]:
+def _on_many_keys(job: _Job) -> Steps[Any]:
     assert job.keys is not None
     if not (yield from share_a_partition(job.client, job.keys)):
         return (yield from run(job.plan))
@@ -178,7 +178,7 @@ def _on_many_keys(job: _Job) -> Script[Any]:
 
 _ROUTES: Final[tuple[tuple[Callable[[_Job], bool], Callable[[_Job], Plan]], ...]] = (
     (_is_one_plain_request, _as_requests),
-    (lambda job: is_script(job.plan), _as_steps),
+    (lambda job: is_steps(job.plan), _as_steps),
     (_is_large, _on_many_keys),
     (_can_be_atomic, _as_transaction),
     (_is_noted, _as_transaction),
@@ -212,9 +212,9 @@ def _value_bytes(request: Message) -> int:
 
 
 def in_one_step(
-    client: Client, keys: list[bytes], words: Sequence[bytes], start: Callable[[], Script[Any]], is_read: bool = False
-) -> Script[Any]:
-    """Run a command as a transaction if that is possible, and otherwise the script that ``start`` makes."""
+    client: Client, keys: list[bytes], words: Sequence[bytes], start: Callable[[], Steps[Any]], is_read: bool = False
+) -> Steps[Any]:
+    """Run a command as a transaction if that is possible, and otherwise the steps that ``start`` makes."""
     if client.is_stepwise:  # this is a part of a command for which that has been decided
         return (yield from start())
     if (yield from share_a_partition(client, keys)):
@@ -239,7 +239,7 @@ def _has_many_members(words: Sequence[bytes]) -> bool:
     return len(words) > _MANY_WORDS or "bulk" in lookup(words).flags
 
 
-def share_a_partition(client: Client, keys: list[bytes]) -> Script[bool]:
+def share_a_partition(client: Client, keys: list[bytes]) -> Steps[bool]:
     """As `fits_transaction`, for any number of keys."""
     for at in range(1, len(keys), PAUSE_COUNT):
         if at > 1:
@@ -300,7 +300,7 @@ def in_slices(
     commands: Sequence[Sequence[bytes]],
     watched: Mapping[bytes, Any] | None,
     is_read: bool,
-) -> Script[Any]:
+) -> Steps[Any]:
     """Like `transact`, for commands that take several turns. Return the program's outcome."""
     size_bytes = sum([len(key) + len(version) + 3 * _HEADER_BYTES for key, version in (watched or {}).items()])
     for at in range(0, len(commands), PAUSE_COUNT):
@@ -334,14 +334,14 @@ def _single_reply(outcome: Any) -> Encoded:
     return Encoded(outcome[0])
 
 
-def resolved(client: Client, command: Command, words: Sequence[bytes]) -> Script[Sequence[bytes]]:
+def resolved(client: Client, command: Command, words: Sequence[bytes]) -> Steps[Sequence[bytes]]:
     """Return the words that the coordinator is sent for a command."""
     if command.name in RESOLVERS:
         words = yield from RESOLVERS[command.name](client, words)
     return words
 
 
-def _at_coordinator(client: Client, command: Command, words: Sequence[bytes]) -> Script[Any]:
+def _at_coordinator(client: Client, command: Command, words: Sequence[bytes]) -> Steps[Any]:
     """Run a command that cannot run anywhere else."""
     keys = client.keys(command, words)
     sent = yield from resolved(client, command, words)

@@ -12,7 +12,7 @@ from dynacache.common.namespaces.names import DEFAULT, is_misescaped, user_key
 from dynacache.common.wire.cursors import PAGE_LIMIT_COUNT
 from dynacache.core.redis import native
 from dynacache.core.redis.client import Client
-from dynacache.core.redis.plans import Plan, Script, gather, run
+from dynacache.core.redis.plans import Plan, Steps, gather, run
 from dynacache.core.redis.replies import CommandError, Encoded, uncertain
 from dynacache.core.redis.table import Command
 
@@ -39,7 +39,7 @@ def with_misescaped(client: Client, command: Command, words: Sequence[bytes], pl
     return _delete_too(client, named, plan) if named else plan
 
 
-def _delete_too(client: Client, named: dict[bytes, bytes], plan: Plan) -> Script[int | Encoded]:
+def _delete_too(client: Client, named: dict[bytes, bytes], plan: Plan) -> Steps[int | Encoded]:
     reply = yield from run(plan)
     if type(reply) is Encoded and not reply.data.startswith(b":"):  # the error of a transaction
         return reply

@@ -46,7 +46,7 @@ from dynacache.common.wire.rows import unpack
 from dynacache.core.events import Message
 from dynacache.core.redis.hit_counts import count_once
 from dynacache.core.redis.mapping import value_bytes
-from dynacache.core.redis.plans import Ask, Cost, Request, Script, gather
+from dynacache.core.redis.plans import Ask, Cost, Request, Steps, gather
 from dynacache.core.redis.replies import SLICE_COUNT, WRONG_TYPE, CommandError
 from dynacache.types import WriteCondition
 
@@ -339,14 +339,14 @@ def scored_members(key: bytes) -> Ask:
     return listing(key, "sorted_set.entries")
 
 
-def pop(key: bytes, name: str, count: int) -> Ask | Script[list[Any]]:
+def pop(key: bytes, name: str, count: int) -> Ask | Steps[list[Any]]:
     """Pop any number of members. A count above the limit of one call takes several rounds."""
     if count <= ITEMS_LIMIT:
         return call(key, name, count)
     return _pop_many(key, name, count)
 
 
-def _pop_many(key: bytes, name: str, count: int) -> Script[list[Any]]:
+def _pop_many(key: bytes, name: str, count: int) -> Steps[list[Any]]:
     entry: Entry = yield fetch(key)
     yield _pop_cost(entry, count)
     popped: list[Any] = []

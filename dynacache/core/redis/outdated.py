@@ -13,7 +13,7 @@ from dynacache.core.redis import native
 from dynacache.core.redis.client import Client, Queued
 from dynacache.core.redis.mapping import stored_member
 from dynacache.core.redis.parser import DISCARDED
-from dynacache.core.redis.plans import Ask, Plan, Script, Sleep, run
+from dynacache.core.redis.plans import Ask, Plan, Sleep, Steps, run
 from dynacache.core.redis.replies import CommandError, Encoded, encode
 
 _OF_ONE_KEY: Final = frozenset({b"SET", b"SETEX", b"PSETEX", b"GETSET"})
@@ -62,7 +62,7 @@ def evict(client: Client, targets: Sequence[Target], reply: Any = None) -> Plan:
     return Ask(requests, lambda *_: reply, takes_errors=True)
 
 
-def evict_all(client: Client, commands: Sequence[Queued]) -> Script[None]:
+def evict_all(client: Client, commands: Sequence[Queued]) -> Steps[None]:
     """Evict what the commands of a refused transaction were to replace."""
     for at in range(0, len(commands), _ROUND_COUNT):
         part = commands[at : at + _ROUND_COUNT]
@@ -70,7 +70,7 @@ def evict_all(client: Client, commands: Sequence[Queued]) -> Script[None]:
         yield Sleep(0)
 
 
-def evict_refused(client: Client, commands: Sequence[Queued], replies: Iterable[bytes]) -> Script[None]:
+def evict_refused(client: Client, commands: Sequence[Queued], replies: Iterable[bytes]) -> Steps[None]:
     """Evict what refused commands of a transaction were to replace, unless a later one has replaced it."""
     outdated: dict[Target, None] = {}
     for (_, words), reply in zip(commands, replies, strict=True):
@@ -87,7 +87,7 @@ def _is_refusal(reply: bytes) -> bool:
     return reply.startswith(b"-") and is_size_refusal(reply.decode(errors="replace"))
 
 
-def evict_before(client: Client, words: Sequence[bytes], reply: Any) -> Script[Any]:
+def evict_before(client: Client, words: Sequence[bytes], reply: Any) -> Steps[Any]:
     """Evict what a command was to replace, and then return its reply."""
     yield from evict_in_rounds(client, targets_of(words, words))
     return reply
@@ -106,7 +106,7 @@ def with_eviction(client: Client, words: Sequence[bytes], plan: Plan) -> Plan:
     return _evicting(client, words, plan)
 
 
-def _evicting(client: Client, words: Sequence[bytes], plan: Plan) -> Script[Any]:
+def _evicting(client: Client, words: Sequence[bytes], plan: Plan) -> Steps[Any]:
     try:
         reply = yield from run(plan)
     except CommandError as error:
@@ -116,7 +116,7 @@ def _evicting(client: Client, words: Sequence[bytes], plan: Plan) -> Script[Any]
     return reply
 
 
-def evict_in_rounds(client: Client, targets: Sequence[Target]) -> Script[None]:
+def evict_in_rounds(client: Client, targets: Sequence[Target]) -> Steps[None]:
     """Evict any number of targets."""
     for at in range(0, len(targets), _ROUND_COUNT):
         yield from run(evict(client, targets[at : at + _ROUND_COUNT]))

@@ -13,7 +13,7 @@ from dynacache.common.wire.messages import USER_KEY_LIMIT_BYTES
 from dynacache.core.redis import outdated
 from dynacache.core.redis.client import Client, Transaction
 from dynacache.core.redis.parser import ARGUMENT_BYTES, DISCARDED, Portion
-from dynacache.core.redis.plans import Plan, Script, run
+from dynacache.core.redis.plans import Plan, Steps, run
 from dynacache.core.redis.replies import CommandError, Encoded, Several, encode, sum_of_replies
 from dynacache.core.redis.table import COMMANDS
 
@@ -60,19 +60,19 @@ def _abandon(client: Client, transaction: Transaction, targets: list[outdated.Ta
     transaction.has_failed = True
     transaction.is_oversized = True
 
-    def script() -> Script[Any]:
+    def steps() -> Steps[Any]:
         yield from outdated.evict_all(client, commands)
         yield from outdated.evict_in_rounds(client, targets)
         return reply
 
-    return script() if _evicts(client, transaction) else reply
+    return steps() if _evicts(client, transaction) else reply
 
 
 def _evicts(client: Client, transaction: Transaction) -> bool:
     return not client.watched and not transaction.has_select
 
 
-def _delete(client: Client, portion: Portion, dispatch: Callable[[Client, Sequence[bytes]], Plan]) -> Script[Any]:
+def _delete(client: Client, portion: Portion, dispatch: Callable[[Client, Sequence[bytes]], Plan]) -> Steps[Any]:
     keys = portion.words[0 if portion.start else 1 :]
     if client.tracking:  # it cannot see these keys, and a connection must read its own writes
         client.tracking.flush()

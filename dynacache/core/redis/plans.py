@@ -1,7 +1,7 @@
-"""What a command's handler returns: a reply, an `Ask`, or a script.
+"""What a command's handler returns: a reply, an `Ask`, or `Steps`.
 
 An `Ask` is one round of native requests. The commands of a pipeline that are Asks run together, and the node keeps
-their order on each key. A *script* is a generator that yields Asks and is sent their results. It starts when every
+their order on each key. `Steps` is a generator that yields Asks and is sent their results. It starts when every
 earlier command has been answered, and later commands wait for it. `execution` decides where it runs.
 """
 
@@ -25,9 +25,9 @@ _SLICES_PER_TURN: Final = 4
 
 Request = list[Any]
 """A native request whose id is not set yet."""
-Script = Generator["Ask | Sleep | Cost", Any, T]
+Steps = Generator["Ask | Sleep | Cost", Any, T]
 Plan = Any
-"""A reply, an `Ask`, a `Script` or a `Deferred`."""
+"""A reply, an `Ask`, `Steps` or a `Deferred`."""
 
 
 @attrs.define(eq=False)
@@ -37,7 +37,7 @@ class Ask:
     requests: list[Request]
     finish: Callable[..., Any]
     """Called with one native reply per request."""
-    fallback: Callable[[], Script[Any]] | None = None
+    fallback: Callable[[], Steps[Any]] | None = None
     """Runs instead if the stored type or the namespace lacks the native operation, such as ``APPEND`` on a counter.
 
     It also runs instead of a transaction that is too large for one turn.
@@ -48,8 +48,8 @@ class Ask:
     """Its request is a transaction that only reads, so it may be repeated."""
     is_fallback_rare: bool = False
     """Later commands do not wait for its outcome, so the fallback runs only if none has started."""
-    after_failure: "Callable[[CommandError], Script[Any] | None] | None" = None
-    """Given the error of a whole command, it may return a script that answers instead. Later commands do not wait."""
+    after_failure: "Callable[[CommandError], Steps[Any] | None] | None" = None
+    """Given the error of a whole command, it may return steps that answer instead. Later commands do not wait."""
 
     def outcome(self, replies: Sequence[Message]) -> Any:
         """Return the reply, which may be a `CommandError`."""
@@ -84,20 +84,20 @@ class Ask:
         finish = self.finish
         fallback = self.fallback
 
-        def script() -> "Script[Any]":  # quoted, or it would be evaluated for every command
+        def steps() -> "Steps[Any]":  # quoted, or it would be evaluated for every command
             assert fallback is not None
             return convert((yield from fallback()))
 
-        return Ask(self.requests, lambda *replies: convert(finish(*replies)), fallback and script, self.takes_errors)
+        return Ask(self.requests, lambda *replies: convert(finish(*replies)), fallback and steps, self.takes_errors)
 
 
 @attrs.frozen
 class Sleep:
-    """Pauses a script for this long, or until its connection is woken."""
+    """Pauses a generator for this long, or until its connection is woken."""
 
     seconds: float
     is_blocking: bool = False
-    """The script waits for other clients, and is abandoned if its own disconnects."""
+    """The generator waits for other clients, and is abandoned if its own disconnects."""
     after_change_s: float = math.inf
     """It ends at most this long after `Client.note_change`."""
 
@@ -112,7 +112,7 @@ class Deferred:
 
 @attrs.define(eq=False)
 class Cost:
-    """Announces what a script is about to do. It may be made to wait, or be refused."""
+    """Announces what a generator is about to do. It may be made to wait, or be refused."""
 
     size_bytes: int = 0
     """The size of the data that it will hold."""
@@ -125,14 +125,14 @@ class Cost:
 
     @property
     def memory_bytes(self) -> int:
-        """The working memory to be claimed."""
+        """The working memory to be reserved."""
         return self.built_bytes or VALUE_COPIES * self.size_bytes
 
 
 class Payer(Protocol[Step_co]):
-    """What runs a script that may pause: its connection, or a sliced transaction."""
+    """What runs a generator that may pause: its connection, or a sliced transaction."""
 
-    def claim_memory(self, cost: Cost) -> Generator[Step_co, Any, None]:
+    def reserve_memory(self, cost: Cost) -> Generator[Step_co, Any, None]:
         """Wait until there is working memory for a cost. Raises OutOfMemory if there can be none."""
 
     def count_work(self, items: int) -> Generator[Step_co, Any, None]:
@@ -140,16 +140,16 @@ class Payer(Protocol[Step_co]):
 
 
 def pay(payer: Payer[T], cost: Cost, limit_bytes: int) -> Generator[T, Any, None]:
-    """Wait until a script may do what it has announced. Raises CommandError if it would hold too much."""
+    """Wait until a generator may do what it has announced. Raises CommandError if it would hold too much."""
     if cost.size_bytes > limit_bytes:
         raise CommandError(
             f"ERR the command would hold {cost.size_bytes} bytes, and the limit is {limit_bytes}; ask for less at once"
         )
-    yield from payer.claim_memory(cost)
+    yield from payer.reserve_memory(cost)
     yield from payer.count_work(cost.items)
 
 
-def is_script(plan: Plan) -> bool:
+def is_steps(plan: Plan) -> bool:
     """Return whether a plan is a generator."""
     return hasattr(plan, "throw")
 
@@ -161,17 +161,17 @@ def has_written(request: Message, reply: Message) -> bool:
     return not was_refused and not only_reads(request)
 
 
-def resume(script: Script[Any], outcome: Any) -> Any:
-    """Give a script the outcome of its step, and return the next one. Raises StopIteration at its end."""
+def resume(steps: Steps[Any], outcome: Any) -> Any:
+    """Give a generator the outcome of its step, and return the next one. Raises StopIteration at its end."""
     if type(outcome) is not CommandError:
-        return script.send(outcome)
+        return steps.send(outcome)
     try:
-        return script.throw(outcome)
+        return steps.throw(outcome)
     finally:  # the frames that it has passed refer to it, and a cycle would keep their data alive
         outcome.__traceback__ = None
 
 
-def encoded(rows: Rows, protocol: int) -> Script[Encoded]:
+def encoded(rows: Rows, protocol: int) -> Steps[Encoded]:
     """Encode a long reply over several turns."""
     data = b""
     for count, data in enumerate(encoded_slices(rows, protocol), 1):
@@ -210,8 +210,8 @@ def or_none(outcome: Any) -> Any:
     raise outcome
 
 
-def run(plan: Plan) -> Script[Any]:
-    """Carry out another command's plan inside a script."""
+def run(plan: Plan) -> Steps[Any]:
+    """Carry out another command's plan inside a generator."""
     if type(plan) is Ask:
         try:
             return (yield plan)
@@ -219,7 +219,7 @@ def run(plan: Plan) -> Script[Any]:
             if plan.fallback is None or not plan.needs_fallback(error):
                 raise
         plan = plan.fallback()
-    if is_script(plan):
+    if is_steps(plan):
         return (yield from plan)
     return plan
 
@@ -231,10 +231,10 @@ def _raising(outcomes: list[Any]) -> list[Any]:
     return outcomes
 
 
-def converted(plan: "Ask | Script[Any]", convert: Callable[[Any], Any]) -> Plan:
+def converted(plan: "Ask | Steps[Any]", convert: Callable[[Any], Any]) -> Plan:
     """Return a plan whose reply is another one's, converted."""
 
-    def script() -> Script[Any]:
+    def steps() -> Steps[Any]:
         return convert((yield from run(plan)))
 
-    return plan.then(convert) if isinstance(plan, Ask) else script()
+    return plan.then(convert) if isinstance(plan, Ask) else steps()

@@ -1,13 +1,13 @@
-"""Runs a command's script from its connection, one round of requests after the other.
+"""Runs a command's generator from its connection, one round of requests after the other.
 
 That is how a command runs if its keys are in several partitions, if it reads or rewrites one large key, or while a
-member of the cluster is too old for transactions. Four rules apply to every script:
+member of the cluster is too old for transactions. Four rules apply to every generator:
 
 - If its first write replaces a value that it has read, that is a compare-and-set. After a conflict it starts again.
 - If it fails after a write, the error is ``UNCERTAIN``.
 - It pauses after a slice of work, so that other clients are served.
-- Only one script of a node holds much memory at a time. It waits until the node has made room for that, and is refused
-  if there can be none. Its reply waits for admission control.
+- Only one generator of a node holds much memory at a time. It waits until the node has made room for that, and is
+  refused if there can be none. Its reply waits for admission control.
 """
 
 import math
@@ -23,20 +23,20 @@ from dynacache.common.wire.requests import RESULT_AT, only_reads, positions
 from dynacache.core.redis.client import Caller, Client
 from dynacache.core.redis.hit_counts import count_once
 from dynacache.core.redis.native import Entry
-from dynacache.core.redis.plans import Ask, Cost, Script, Sleep, encoded, pay, resume
+from dynacache.core.redis.plans import Ask, Cost, Sleep, Steps, encoded, pay, resume
 from dynacache.core.redis.replies import SLICE_COUNT, CommandError, rows_of, translated, uncertain
 from dynacache.core.runtime.costs import COMMAND_MEMBER_WRITE_BYTES
-from dynacache.core.storage.memory.workspace import Ticket, Use
+from dynacache.core.storage.memory.workspace import Reservation, Use
 from dynacache.errors import DynacacheError
 
 SLICE_ITEMS: Final = 16_384
-"""A script pauses when it has processed this many members."""
+"""A generator pauses when it has processed this many members."""
 SMALL_BYTES: Final = 256 * 1024
-"""The memory that a script may take without waiting for its turn."""
+"""The memory that a generator may take without waiting for its turn."""
 
 _ROOM_LIMIT_MS: Final = 10_000
 _TURN_POLL_S: Final = 1.0
-"""How often a waiting script checks whether the running one has stalled."""
+"""How often a waiting generator checks whether the running one has stalled."""
 _ROOM_POLL_S: Final = 0.002
 _CONFLICT_LIMIT_MS: Final = 5_000
 _CONDITION_AT: Final = positions("condition")
@@ -45,7 +45,7 @@ _AGAIN: Final = object()
 
 
 class Conflict(Exception):
-    """Ends an attempt that has changed nothing, because a key is not as it was read. The script starts again."""
+    """Ends an attempt that has changed nothing, because a key is not as it was read. The generator starts again."""
 
 
 class _MustWait(Exception):
@@ -62,8 +62,8 @@ def retries(caller: Caller) -> Iterator[Sleep]:
     raise CommandError("TRYAGAIN other clients keep changing the key")
 
 
-def stepwise(client: Client, start: Callable[[], Script[Any]], is_read: bool = False) -> Script[Any]:
-    """Run the script that ``start`` makes."""
+def stepwise(client: Client, start: Callable[[], Steps[Any]], is_read: bool = False) -> Steps[Any]:
+    """Run the generator that ``start`` makes."""
     pauses = retries(client)
     memory = _Memory(client)
     counted: set[bytes] | None = set() if is_read else None
@@ -81,7 +81,7 @@ def stepwise(client: Client, start: Callable[[], Script[Any]], is_read: bool = F
         if attempt.memory_bytes <= SMALL_BYTES:
             return reply
         rows = rows_of(reply)
-        if rows is not None:  # the next script must not start while this one's members are held
+        if rows is not None:  # the next generator must not start while this one's members are held
             reply = None
             reply = yield from attempt.run(encoded(rows, client.protocol))
             rows = None
@@ -94,8 +94,8 @@ def stepwise(client: Client, start: Callable[[], Script[Any]], is_read: bool = F
         memory.release()
 
 
-def with_memory(client: Client, size_bytes: int, start: Callable[[], Script[Any]]) -> Script[Any]:
-    """Run a script that needs working memory from its beginning, and none of the other rules."""
+def with_memory(client: Client, size_bytes: int, start: Callable[[], Steps[Any]]) -> Steps[Any]:
+    """Run a generator that needs working memory from its beginning, and none of the other rules."""
     memory = _Memory(client)
     try:
         yield from memory.wait_for_turn()
@@ -108,39 +108,39 @@ def with_memory(client: Client, size_bytes: int, start: Callable[[], Script[Any]
 
 @attrs.define(eq=False)
 class _Memory:
-    """Lets a script wait in the ``Workspace``. It queues only when it must, and a nested script shares the ticket."""
+    """Lets steps wait in the ``Workspace``. They queue only when they must, and nested ones share the reservation."""
 
     client: Client
     _queued: ExitStack | None = None
 
-    def ticket(self) -> Ticket:
+    def reservation(self) -> Reservation:
         client = self.client
-        if client.ticket is None:
+        if client.reservation is None:
             queued = client.shared.host.workspace().queued(Use.COMMAND, client.number, client.wake)
             self._queued = ExitStack()
-            client.ticket = self._queued.enter_context(queued)
-        return client.ticket
+            client.reservation = self._queued.enter_context(queued)
+        return client.reservation
 
-    def wait_for_turn(self) -> Script[None]:
-        while not self.ticket().has_turn():
+    def wait_for_turn(self) -> Steps[None]:
+        while not self.reservation().has_turn():
             yield Sleep(_TURN_POLL_S)
 
-    def wait_for_room(self, size_bytes: int) -> Script[None]:
+    def wait_for_room(self, size_bytes: int) -> Steps[None]:
         until_ms = self.client.now_ms() + _ROOM_LIMIT_MS
-        while not self.ticket().claim(size_bytes):
+        while not self.reservation().reserve(size_bytes):
             if self.client.now_ms() > until_ms:
                 raise CommandError(f"TRYAGAIN the node has not freed {size_bytes} bytes of working memory in time")
             yield Sleep(_ROOM_POLL_S)
 
     def release(self) -> None:
         if self._queued is not None:
-            self.client.ticket = None
+            self.client.reservation = None
             self._queued.close()
 
 
 @attrs.define(eq=False)
 class _Attempt:
-    """One run of a script."""
+    """One run of a generator."""
 
     client: Client
     memory: _Memory
@@ -155,14 +155,14 @@ class _Attempt:
     _items: int = 0
     _seen: dict[bytes, Entry] = attrs.field(factory=dict)
 
-    def run(self, script: Script[Any]) -> Script[Any]:
+    def run(self, steps: Steps[Any]) -> Steps[Any]:
         client = self.client
         outcome = None
         try:
             while outcome is not _AGAIN:
-                step = resume(script, outcome)
-                if client.ticket is not None:
-                    client.ticket.renew()
+                step = resume(steps, outcome)
+                if client.reservation is not None:
+                    client.reservation.renew()
                 try:
                     if type(step) is Cost:
                         outcome = None
@@ -184,11 +184,11 @@ class _Attempt:
         except DynacacheError as error:
             raise (uncertain(translated(error)) if self.has_written else translated(error)) from None
         finally:
-            script.close()
+            steps.close()
             self._seen.clear()
         return _AGAIN
 
-    def _ask(self, ask: Ask) -> Script[Any]:
+    def _ask(self, ask: Ask) -> Steps[Any]:
         count_once(ask, self.counted)
         if all(map(only_reads, ask.requests)):
             outcome = yield ask
@@ -218,7 +218,7 @@ class _Attempt:
         request[at : at + 2] = entry.condition()
         return Ask([request], lambda reply: ask.finish(reply) if reply[RESULT_AT] else _AGAIN)
 
-    def claim_memory(self, cost: Cost) -> Script[None]:
+    def reserve_memory(self, cost: Cost) -> Steps[None]:
         """Wait until there is working memory for the largest cost so far. Raises OutOfMemory."""
         writes_at_once = cost.writes if cost.writes <= ITEMS_LIMIT else SLICE_COUNT
         self.size_bytes = max(self.size_bytes, cost.size_bytes)
@@ -228,14 +228,14 @@ class _Attempt:
         if memory_bytes <= max(self.memory_bytes, SMALL_BYTES):
             return
         if not self.has_written:  # it can still be dropped or refused
-            if not self.memory.ticket().has_turn():
+            if not self.memory.reservation().has_turn():
                 raise _MustWait
             self.client.shared.host.workspace().require(memory_bytes)
         self.memory_bytes = memory_bytes
         yield from self.memory.wait_for_turn()
         yield from self.memory.wait_for_room(memory_bytes)
 
-    def count_work(self, items: int) -> Script[None]:
+    def count_work(self, items: int) -> Steps[None]:
         """Add work to the current slice, or begin the next slice with it."""
         self._items += items
         if self._items > SLICE_ITEMS:

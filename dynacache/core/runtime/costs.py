@@ -1,4 +1,4 @@
-"""Estimates of working memory, which work claims from the node's ``Workspace`` before it builds something large.
+"""Estimates of working memory, which work reserves from the node's ``Workspace`` before it builds something large.
 
 A ``_COPIES`` constant says how many times some data is in memory at once. A ``_BYTES`` constant is the size of the
 Python objects around one item, without the item's content.
@@ -12,7 +12,7 @@ VALUE_COPIES: Final = 4
 """A value that is read or written: as a record, as a payload, in a message and in a buffer."""
 NEW_VALUE_COPIES: Final = 2.4
 """A plain set of a new key. It has three copies for a moment: as a payload, as a record and in the store. A value is at
-most 1/32 of the memory limit, so the part that is not claimed is below 2 % of that limit."""
+most 1/32 of the memory limit, so the part that is not reserved is below 2 % of that limit."""
 REPLACED_VALUE_COPIES: Final = 3
 """The old value of a set that reads its key first: as it is held, as it was read, and as a payload."""
 ARRIVING_REQUEST_COPIES: Final = 2

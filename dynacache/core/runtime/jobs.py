@@ -7,8 +7,8 @@ A *job* is a generator. It does one slice of work, and then yields a `Pause`, an
             yield Pause(memory_bytes=listing.size_bytes)
         send(listing)
 
-`Jobs` resumes it, claims its working memory and enforces its deadline. However a job ends, its generator is closed, so
-it can hold locks in ``with`` blocks. A paused job counts as a request in flight, and a stopping node waits for it.
+`Jobs` resumes it, reserves its working memory and enforces its deadline. However a job ends, its generator is closed,
+so it can hold locks in ``with`` blocks. A paused job counts as a request in flight, and a stopping node waits for it.
 """
 
 from collections.abc import Callable, Generator
@@ -20,7 +20,7 @@ import attrs
 from dynacache.core.events import ConnectionId
 from dynacache.core.runtime.in_flight import InFlight, Pending
 from dynacache.core.runtime.turn import NO_CLIENT, Turn
-from dynacache.core.storage.memory.workspace import Ticket, Use, Workspace
+from dynacache.core.storage.memory.workspace import Reservation, Use, Workspace
 from dynacache.errors import DynacacheError
 
 T = TypeVar("T")
@@ -134,22 +134,22 @@ class Jobs:
 
     def _run(self, job: Job[None], use: Use | None, connection: ConnectionId) -> Job[None]:
         queued = nullcontext() if use is None else self.workspace.queued(use, connection)
-        with queued as ticket, closing(job):
+        with queued as reservation, closing(job):
             for step in job:
                 if isinstance(step, Pause):
-                    yield from self._pause(step, ticket)
+                    yield from self._pause(step, reservation)
                 else:
                     yield step
 
-    def _pause(self, pause: Pause, ticket: Ticket | None) -> Job[None]:
+    def _pause(self, pause: Pause, reservation: Reservation | None) -> Job[None]:
         """Let one turn pass, or as many as it takes to get the memory."""
         if pause.memory_bytes is None:
             yield from self._next_turn(pause)
             return
-        assert ticket is not None, "a job that needs memory names its use"
-        ticket.claim(pause.memory_bytes)  # the store shrinks during the pause
+        assert reservation is not None, "a job that needs memory names its use"
+        reservation.reserve(pause.memory_bytes)  # the store shrinks during the pause
         yield from self._next_turn(pause)
-        while not (pause.is_urgent or ticket.claim(pause.memory_bytes)):
+        while not (pause.is_urgent or reservation.reserve(pause.memory_bytes)):
             yield from self._next_turn(pause)
 
     def _next_turn(self, pause: Pause) -> Job[None]:

@@ -37,7 +37,7 @@ _PAIR_BYTES: Final = 10
 """What a key and a record cost in a message beside their bytes."""
 
 HasRoom = Callable[[int], bool]
-"""Claims memory to send a record of this size, and returns whether the room has been made."""
+"""Reserves memory to send a record of this size, and returns whether the room has been made."""
 
 
 def pack_ghosts(ghosts: list[Ghost]) -> bytes:

@@ -7,8 +7,8 @@ from dynacache.core.versioning.collections.packed_pages cimport is_packed
 cdef Py_ssize_t COLLECTED, ENTRY_BYTES, EXPIRY_END, HEADER_BYTES, _COUNTS_BYTES, _HASH_BYTES
 cdef bytes _MARK, _NO_BASE, _NOT_OWN
 
-cpdef bint is_sealed(record) except -1
-cpdef bytes sealed(old, bytes record)
+cpdef bint is_whole(record) except -1
+cpdef bytes as_whole(old, bytes record)
 cpdef adopted(old, bytes arrived)
 cpdef opened(record)
 cdef bint _is_intact(bytes record) except -1

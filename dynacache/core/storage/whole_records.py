@@ -1,4 +1,4 @@
-"""A *sealed* record is the whole result of an addition to a counter or a small collection, as its coordinator holds it.
+"""A *whole* record is the result of an addition to a counter or a small collection, as its coordinator holds it.
 
 ::
 
@@ -6,7 +6,7 @@
 
 The base identifies the state that the record has replaced. A replica in that state stores it without decoding it, so it
 repeats none of the coordinator's work. Any other replica *opens* it, and merges it like the record of any write.
-Damaged bytes stay sealed, which no validation accepts. Only the ``WRITE`` of a flight has sealed records.
+Damaged bytes keep the mark, which no validation accepts. Only the ``WRITE`` of a flight has whole records.
 """
 
 from typing import Any, Final
@@ -32,19 +32,19 @@ _NOT_OWN: Final = bytes(4)
 _COUNTS_BYTES: Final = COLLECTED_HEAD.size
 
 
-def is_sealed(record: Any) -> bool:
+def is_whole(record: Any) -> bool:
     """Return whether unchecked input has the mark and the least length."""
     return type(record) is bytes and len(record) > HEADER_BYTES + 2 * _HASH_BYTES and record.startswith(_MARK)
 
 
-def sealed(old: bytes | None, record: bytes) -> bytes:
-    """Seal the record that has replaced ``old``. Both are of kind MANY."""
+def as_whole(old: bytes | None, record: bytes) -> bytes:
+    """Return the whole form of the record that has replaced ``old``. Both are of kind MANY."""
     body = with_part(record, 0, 1, _MARK) + _base_of(old)
     return body + _hash_of(body)
 
 
 def adopted(old: bytes | None, arrived: bytes) -> bytes | None:
-    """Return what to store in place of ``old``, or None unless that is the state which a sealed record has replaced."""
+    """Return what to store in place of ``old``, or None unless that is the state which a whole record has replaced."""
     base_at = len(arrived) - 2 * _HASH_BYTES
     if not (arrived.startswith(_base_of(old), base_at) and _is_intact(arrived)):
         return None
@@ -55,8 +55,8 @@ def adopted(old: bytes | None, arrived: bytes) -> bytes | None:
 
 
 def opened(record: Any) -> Any:
-    """Return a sealed record in wire form. Any other input is returned as it is."""
-    if not (is_sealed(record) and _is_intact(record)):
+    """Return a whole record in wire form. Any other input is returned as it is."""
+    if not (is_whole(record) and _is_intact(record)):
         return record
     return collection_records.flat(_with_local_fields(part(record, 0, len(record) - 2 * _HASH_BYTES), None))
 
@@ -64,7 +64,7 @@ def opened(record: Any) -> Any:
 def open_all(payload: list[Any]) -> None:
     """Open the records of an unchecked ``WRITE`` in place."""
     for at in range(1, len(payload), 2):
-        if is_sealed(payload[at]):
+        if is_whole(payload[at]):
             payload[at] = opened(payload[at])
 
 

@@ -28,7 +28,7 @@ from dynacache.errors import DynacacheError, NotEnoughReplicas, Overloaded, Unco
 _WATCH_S: Final = 0.05
 _BACKOFF_LIMIT_MS: Final = 200
 _STUCK_S: Final = 1.5 * ROUND_TIMEOUT_MS / 1000
-"""A lane without a step for this long has no round in flight, which only a bug can cause."""
+"""A queue without a step for this long has no round in flight, which only a bug can cause."""
 _PATIENCE_SHARE: Final = 0.8
 """The part of a request's timeout after which it fails, so that the caller learns whether it may have been applied."""
 _LED_SHARE: Final = 0.25
@@ -59,7 +59,7 @@ _Results = list[tuple[Operation, Any]]
 
 
 @attrs.define(eq=False)
-class _Lane:
+class _RegisterQueue:
     """The unfinished operations on one register."""
 
     name: bytes
@@ -93,8 +93,8 @@ class Proposer:
     operations: int = attrs.field(default=0, init=False)
     prepares: int = attrs.field(default=0, init=False)
     conflicts: int = attrs.field(default=0, init=False)
-    _lanes: dict[bytes, _Lane] = attrs.field(factory=dict, init=False)
-    _ready: dict[_Lane, None] = attrs.field(factory=dict, init=False)
+    _queues: dict[bytes, _RegisterQueue] = attrs.field(factory=dict, init=False)
+    _ready: dict[_RegisterQueue, None] = attrs.field(factory=dict, init=False)
     _led: OrderedDict[bytes, tuple[bytes, bytes]] = attrs.field(factory=OrderedDict, init=False)
     """The ballot and state of this proposer's last change to a register. Each is used at most once."""
     _led_bytes: int = attrs.field(default=0, init=False)
@@ -112,72 +112,74 @@ class Proposer:
         self.count += 1
         self.operations += 1
         turn.call_at(turn.now_s + _WATCH_S, self._watch)
-        lane = self._lanes.get(name)
-        if lane is not None:
-            lane.operations.append(operation)
+        queue = self._queues.get(name)
+        if queue is not None:
+            queue.operations.append(operation)
             return
-        lane = self._lanes[name] = _Lane(name, [operation])
-        self._resume(lane)
+        queue = self._queues[name] = _RegisterQueue(name, [operation])
+        self._resume(queue)
 
-    def _resume(self, lane: _Lane) -> None:
+    def _resume(self, queue: _RegisterQueue) -> None:
         turn = self.group.turn
         turn.at_end(self._flush)
-        lane.stepped_s = turn.now_s
-        self._ready[lane] = None
+        queue.stepped_s = turn.now_s
+        self._ready[queue] = None
 
     def _flush(self) -> None:
-        """Start the next round of every lane that is ready."""
+        """Start the next round of every queue that is ready."""
         group = self.group
         ready = list(self._ready)
         self._ready = {}
         reason = group.why_unavailable()
         configuration = group.configuration
         if reason or configuration is None:
-            for lane in ready:
-                for operation in list(lane.operations) if reason else ():
+            for queue in ready:
+                for operation in list(queue.operations) if reason else ():
                     self._fail(operation, reason)
-                self._retry(lane)
+                self._retry(queue)
             return
         for start in range(0, len(ready), PAGE_COUNT):
             self._start(configuration, ready[start : start + PAGE_COUNT])
 
-    def _start(self, configuration: Configuration, lanes: list[_Lane]) -> None:
+    def _start(self, configuration: Configuration, queues: list[_RegisterQueue]) -> None:
         reading = []
         preparing = []
         accepting = []
-        for lane in lanes:
-            if lane.may_query and not lane.attempts and _only_reads(lane.operations):
-                reading.append((lane, lane.operations.copy()))
+        for queue in queues:
+            if queue.may_query and not queue.attempts and _only_reads(queue.operations):
+                reading.append((queue, queue.operations.copy()))
                 continue
-            ballot, state = self._take_led(lane.name)
+            ballot, state = self._take_led(queue.name)
             epoch, counter, proposer, sequence = BALLOT.unpack(ballot)
             if epoch == configuration.epoch:
-                accepting.append((lane, BALLOT.pack(epoch, counter, proposer, sequence + 1), state))
+                accepting.append((queue, BALLOT.pack(epoch, counter, proposer, sequence + 1), state))
             else:
-                preparing.append(lane)
+                preparing.append(queue)
         if reading:
-            names = [lane.name for lane, _ in reading]
+            names = [queue.name for queue, _ in reading]
             self.group.ask(configuration, QUERY, names, partial(self._queried, configuration, reading))
         if preparing:
             self.prepares += len(preparing)
             ballot = self.group.next_ballot(configuration.epoch)
-            items = [(lane.name, ballot) for lane in preparing]
+            items = [(queue.name, ballot) for queue in preparing]
             self.group.ask(configuration, PREPARE, items, partial(self._prepared, configuration, preparing, ballot))
         if accepting:
             self._accept(configuration, accepting)
 
-    def _queried(self, configuration: Configuration, asked: list[tuple[_Lane, list[Operation]]], got: Answers) -> None:
+    def _queried(
+        self, configuration: Configuration, asked: list[tuple[_RegisterQueue, list[Operation]]], got: Answers
+    ) -> None:
         if got is None:
-            for lane, _ in asked:
-                self._retry(lane)
+            for queue, _ in asked:
+                self._retry(queue)
             return
-        for (lane, reads), answers in zip(asked, zip(*got, strict=True), strict=True):
+        for (queue, reads), answers in zip(asked, zip(*got, strict=True), strict=True):
             state = State.unpack(max(answers)[BALLOT_BYTES:])
             if self._is_settled(configuration, answers) and not state.expire(self.group.turn.now_ms):
-                self._complete(lane, self._apply(reads, state))
+                self._complete(queue, self._apply(reads, state))
             else:
-                lane.may_query = False
-                self._resume(lane)
+                queue.may_query = False
+                self._resume(queue)
 
     def _is_settled(self, configuration: Configuration, answers: tuple[bytes, ...]) -> bool:
         """Return whether a quorum has accepted the same ballot in this epoch, or nothing."""
@@ -185,36 +187,38 @@ class Proposer:
         is_current = first == NO_BALLOT or BALLOT.unpack_from(first)[0] == configuration.epoch
         return is_current and answers.count(first) == len(answers)
 
-    def _prepared(self, configuration: Configuration, lanes: list[_Lane], ballot: bytes, got: Answers) -> None:
+    def _prepared(
+        self, configuration: Configuration, queues: list[_RegisterQueue], ballot: bytes, got: Answers
+    ) -> None:
         accepting = []
-        for lane, answers in zip(lanes, _by_register(got, len(lanes)), strict=True):
+        for queue, answers in zip(queues, _by_register(got, len(queues)), strict=True):
             if not answers or self.group.is_refused(answers):
-                self._retry(lane)
+                self._retry(queue)
             else:
-                accepting.append((lane, ballot, max(answers)[BALLOT_BYTES:]))
+                accepting.append((queue, ballot, max(answers)[BALLOT_BYTES:]))
         if accepting:
             self._accept(configuration, accepting)
 
-    def _accept(self, configuration: Configuration, accepting: list[tuple[_Lane, bytes, bytes]]) -> None:
-        items = [(lane.name, ballot, self._change(lane, state)) for lane, ballot, state in accepting]
+    def _accept(self, configuration: Configuration, accepting: list[tuple[_RegisterQueue, bytes, bytes]]) -> None:
+        items = [(queue.name, ballot, self._change(queue, state)) for queue, ballot, state in accepting]
         self.group.ask(configuration, ACCEPT, items, partial(self._accepted, [each[0] for each in accepting], items))
 
-    def _change(self, lane: _Lane, packed: bytes) -> bytes:
-        """Apply a lane's operations to the current state, and return the state to propose."""
+    def _change(self, queue: _RegisterQueue, packed: bytes) -> bytes:
+        """Apply a queue's operations to the current state, and return the state to propose."""
         group = self.group
         state = State.unpack(packed)
-        lane.stepped_s = group.turn.now_s
-        if lane.attempts and (results := lane.attempts.get(state.mark_of(group.proposer))) is not None:
-            lane.results = results
+        queue.stepped_s = group.turn.now_s
+        if queue.attempts and (results := queue.attempts.get(state.mark_of(group.proposer))) is not None:
+            queue.results = results
             return packed
         now_ms = group.turn.now_ms
         has_expired = state.expire(now_ms)
-        lane.results = results = self._apply(lane.operations, state)
+        queue.results = results = self._apply(queue.operations, state)
         if not state.is_changed:
             return state.pack() if has_expired else packed
         stamp = group.turn.timestamp()
         state.mark(group.proposer, stamp, now_ms - group.lifetime_ms)
-        lane.attempts = {stamp: results} if lane.attempts is None else {**lane.attempts, stamp: results}
+        queue.attempts = {stamp: results} if queue.attempts is None else {**queue.attempts, stamp: results}
         for operation, _ in results:
             operation.is_exposed = not operation.is_read
         return state.pack()
@@ -239,15 +243,15 @@ class Proposer:
                 return self._apply(operations, state)
         return results
 
-    def _accepted(self, lanes: list[_Lane], items: list[tuple[bytes, bytes, bytes]], got: Answers) -> None:
+    def _accepted(self, queues: list[_RegisterQueue], items: list[tuple[bytes, bytes, bytes]], got: Answers) -> None:
         is_clean = got is not None and not any(map(any, got))
-        for lane, (name, ballot, state), answers in zip(lanes, items, _by_register(got, len(lanes)), strict=True):
+        for queue, (name, ballot, state), answers in zip(queues, items, _by_register(got, len(queues)), strict=True):
             if is_clean or (answers and not self.group.is_refused(answers)):
                 self._led[name] = ballot, state
                 self._led_bytes += len(name) + len(state) + _LED_OVERHEAD_BYTES
-                self._complete(lane, lane.results or [])
+                self._complete(queue, queue.results or [])
             else:
-                self._retry(lane)
+                self._retry(queue)
         while self._led_bytes > self.group.limit_bytes * _LED_SHARE:
             self._take_led(next(iter(self._led)))
 
@@ -258,49 +262,49 @@ class Proposer:
         self._led_bytes -= len(name) + len(led[1]) + _LED_OVERHEAD_BYTES
         return led
 
-    def _complete(self, lane: _Lane, results: _Results) -> None:
+    def _complete(self, queue: _RegisterQueue, results: _Results) -> None:
         for operation, result in results:
             if not operation.is_done:
                 self._finish(operation, result)
-        if len(results) == len(lane.operations) and not lane.failures:
-            del self._lanes[lane.name]
-        elif self._has_more(lane):
-            lane.attempts = None
-            lane.failures = 0
-            lane.may_query = True
-            self._resume(lane)
+        if len(results) == len(queue.operations) and not queue.failures:
+            del self._queues[queue.name]
+        elif self._has_more(queue):
+            queue.attempts = None
+            queue.failures = 0
+            queue.may_query = True
+            self._resume(queue)
 
-    def _has_more(self, lane: _Lane) -> bool:
-        """Drop the finished operations, and the lane with the last of them."""
-        lane.operations = [each for each in lane.operations if not each.is_done]
-        if not lane.operations:
-            del self._lanes[lane.name]
-        return bool(lane.operations)
+    def _has_more(self, queue: _RegisterQueue) -> bool:
+        """Drop the finished operations, and the queue with the last of them."""
+        queue.operations = [each for each in queue.operations if not each.is_done]
+        if not queue.operations:
+            del self._queues[queue.name]
+        return bool(queue.operations)
 
-    def _retry(self, lane: _Lane) -> None:
+    def _retry(self, queue: _RegisterQueue) -> None:
         """Try again: at once the first time, then after random pauses that separate competing proposers."""
         self.conflicts += 1
-        lane.stepped_s = self.group.turn.now_s
-        lane.failures = lane.failures + 1
-        lane.may_query = True
-        if not self._has_more(lane):
+        queue.stepped_s = self.group.turn.now_s
+        queue.failures = queue.failures + 1
+        queue.may_query = True
+        if not self._has_more(queue):
             return
-        if lane.failures == 1:
-            self._resume(lane)
+        if queue.failures == 1:
+            self._resume(queue)
         else:
-            pause_ms = self.random.randint(1, min(2**lane.failures, _BACKOFF_LIMIT_MS))
-            self.group.in_flight.add(_Pause(partial(self._resume, lane)), pause_ms)
+            pause_ms = self.random.randint(1, min(2**queue.failures, _BACKOFF_LIMIT_MS))
+            self.group.in_flight.add(_Pause(partial(self._resume, queue)), pause_ms)
 
     def _watch(self) -> None:
         """Fail the operations whose time is up, while their rounds go on."""
         turn = self.group.turn
-        if self._lanes:
+        if self._queues:
             turn.call_at(turn.now_s + _WATCH_S, self._watch)
-        for operation in [each for lane in self._lanes.values() for each in lane.operations]:
+        for operation in [each for queue in self._queues.values() for each in queue.operations]:
             if turn.now_s >= operation.deadline_s:
                 self._fail(operation)
-        for lane in [lane for lane in self._lanes.values() if turn.now_s > lane.stepped_s + _STUCK_S]:
-            self._retry(lane)
+        for queue in [queue for queue in self._queues.values() if turn.now_s > queue.stepped_s + _STUCK_S]:
+            self._retry(queue)
 
     def _fail(self, operation: Operation, reason: str = "no majority of the acceptors agreed in time") -> None:
         if operation.is_done:

@@ -3,7 +3,7 @@
 ``invalidate`` commutes with ``kernel.merge`` as long as invalidated versions leave tombstones. Replicas that know the
 same invalidations therefore agree, whatever arrived first.
 
-A counter cell is dated by its first increment. An actor that missed an invalidation keeps adding to its subtotal, which
+A subtotal is dated by its first increment. An actor that missed an invalidation keeps adding to it, which
 would otherwise return under the time of the latest increment.
 
 A counter or member that gains more than 64 tags through merges is removed by any tag invalidation.
@@ -53,7 +53,7 @@ def invalidate(state: State, fate: Fate) -> State:
 
 
 def oldest_of(version: Version) -> int:
-    """Return the hybrid time of a version's oldest content. For a counter cell, that is its first increment."""
+    """Return the hybrid time of a version's oldest content. For a subtotal, that is its first increment."""
     began = version.created_ms << COUNTER_BITS
     return began if version.kind == COUNTER and began < version.time >> COUNTER_BITS << COUNTER_BITS else version.time
 

@@ -162,8 +162,8 @@ def test_an_expired_register_does_not_hide_increments() -> None:
 
 
 def test_cells_expire_together_at_the_latest_expiry_and_never_if_one_never_does() -> None:
-    assert ttl_changes.cells_expiry({(A, 1): cell(1, 50), (B, 1): cell(1, 90), (C, 1): register(1)}) == 90
-    assert ttl_changes.cells_expiry({(A, 1): cell(1, 50), (B, 1): cell(1, 0)}) == 0
+    assert ttl_changes.shared_expiry({(A, 1): cell(1, 50), (B, 1): cell(1, 90), (C, 1): register(1)}) == 90
+    assert ttl_changes.shared_expiry({(A, 1): cell(1, 50), (B, 1): cell(1, 0)}) == 0
     held = state({(A, 1): cell(1, 50), (B, 1): cell(1, 90)})
     assert expiry.expire(held, 89) is held
     assert {v.kind for v in expiry.expire(held, 90).dots.values()} == {TOMBSTONE}

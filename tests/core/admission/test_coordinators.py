@@ -9,7 +9,7 @@ import pytest
 from dynacache.common.wire.messages import BATCH, INCREMENT, SET, WRITE_MANY
 from dynacache.common.wire.requests import KEY_AT, build
 from dynacache.core.admission.coordinators import ANY_NODE, Coordinators, NoCoordinators
-from dynacache.core.admission.lanes import CREDIT_LIMIT, FULL_CREDITS, LEAST_CREDIT, TURN_COST, Lane
+from dynacache.core.admission.paces import CREDIT_LIMIT, FULL_CREDITS, LEAST_CREDIT, TURN_COST, Pace
 from dynacache.core.admission.pacing import Pacing
 from dynacache.core.admission.request_costs import COSTS
 from dynacache.types import Level
@@ -71,13 +71,13 @@ def test_coordinators_share_one_turn_and_a_newcomer_waits_for_it_too():
 @pytest.mark.parametrize("nodes", [2, 8, 80])
 @pytest.mark.parametrize(("answered", "total"), [(0, LEAST_CREDIT + TURN_COST), (9_999, FULL_CREDITS * CREDIT_LIMIT)])
 def test_more_coordinators_add_at_most_one_write_each_to_the_total(nodes, answered, total):
-    lane = Lane()
+    pace = Pace()
     for node in [*range(nodes)] * (CREDIT_LIMIT + 1):
-        credit = lane.credits[node]
+        credit = pace.credits[node]
         credit.answered_cost = answered
         if credit.room() > 0:
             credit.take(1)
-    assert total <= lane.turn_cost < total + nodes
+    assert total <= pace.turn_cost < total + nodes
 
 
 def test_a_repeated_request_id_leaks_no_credit():

@@ -6,7 +6,7 @@ import pytest
 
 from dynacache.common.wire.messages import DELETE, DONE, FLAG_METADATA, GET, INCREMENT, SET, STAMP
 from dynacache.common.wire.requests import REQUESTS
-from dynacache.core.admission.lanes import CREDIT_LIMIT, LEAST_CREDIT, QUEUE_S, TURN_COST
+from dynacache.core.admission.paces import CREDIT_LIMIT, LEAST_CREDIT, QUEUE_S, TURN_COST
 from dynacache.core.admission.pacing import CHECK_INTERVAL_S, STUCK_S, Pacing
 from dynacache.core.admission.request_costs import COSTS, cost_of
 from dynacache.core.admission.shedding import Waited, shed

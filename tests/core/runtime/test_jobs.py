@@ -46,7 +46,7 @@ def test_a_job_runs_one_slice_per_turn_and_counts_as_in_flight(local):
 def test_only_an_urgent_job_resumes_without_its_memory(local, monkeypatch, is_urgent):
     log = []
     claims = set()
-    monkeypatch.setattr(Workspace, "claim", lambda _, use, size_bytes, connection: claims.add(size_bytes))
+    monkeypatch.setattr(Workspace, "reserve", lambda _, use, size_bytes, connection: claims.add(size_bytes))
     local.node.jobs.start(recording(log, Pause(memory_bytes=5, is_urgent=is_urgent)), use=Use.TRANSACTION)
     local.turn()
     assert claims == {5}

@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 from dynacache.core.admission import core
 from dynacache.core.admission.coordinators import ANY_NODE, Coordinators
-from dynacache.core.admission.lanes import CREDIT_LIMIT
+from dynacache.core.admission.paces import CREDIT_LIMIT
 from dynacache.core.admission.shedding import Waited
 from dynacache.core.events import Message
 from sim.directed.crowds import crowd_at_a_slow_node

@@ -11,7 +11,7 @@ from dynacache.core.coordinator.request.relayed import Relayed
 from dynacache.core.node.direct.additions import Additions
 from dynacache.core.node.direct.promotion import PendingFlight
 from dynacache.core.node.direct.replica import DirectReplica
-from dynacache.core.node.direct.set_groups import Rule, Runs
+from dynacache.core.node.direct.set_groups import Rule, SetGroups
 from dynacache.core.persistence.core import PersistentNode
 from dynacache.core.runtime.in_flight import Pending, Promotion
 from dynacache.types import Level
@@ -147,7 +147,7 @@ BUGS = (
     Bug(
         "a direct set loses its tags", "I3",
         "the direct write stores a value without its tags",
-        (Patch(Runs, "_add_set", _without_tags),), _tagged_and_invalidated, _writes_directly,
+        (Patch(SetGroups, "_add_set", _without_tags),), _tagged_and_invalidated, _writes_directly,
     ),
     Bug(
         "acknowledged between turns and not stored", "I1",

@@ -134,11 +134,11 @@ def _missed_delete() -> Scenario:
 def _without_accept(original: Any) -> Any:
     def accept(self: Proposer, configuration: Configuration, accepting: list[Any]) -> None:
         changing = []
-        for lane, ballot, state in accepting:
-            if all(each.is_read for each in lane.operations):
-                self._complete(lane, self._apply(lane.operations, State.unpack(state)))
+        for queue, ballot, state in accepting:
+            if all(each.is_read for each in queue.operations):
+                self._complete(queue, self._apply(queue.operations, State.unpack(state)))
             else:
-                changing.append((lane, ballot, state))
+                changing.append((queue, ballot, state))
         original(self, configuration, changing)
 
     return accept

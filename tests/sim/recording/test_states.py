@@ -1,4 +1,4 @@
-"""Only counter cells and their tombstones are named after their actor's latest write."""
+"""Only subtotals and their tombstones are named after their actor's latest write."""
 
 import pytest
 

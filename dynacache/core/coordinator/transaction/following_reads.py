@@ -20,7 +20,7 @@ from dynacache.common.wire.messages import (
 from dynacache.core.coordinator.request.parse import Request
 from dynacache.core.coordinator.request.ticket import Ticket
 from dynacache.core.coordinator.transaction.attempt import Interrupted
-from dynacache.core.coordinator.transaction.batches import Steps
+from dynacache.core.coordinator.transaction.batches import Sequential
 from dynacache.core.coordinator.transaction.context import TransactionContext
 from dynacache.core.coordinator.voting.proposals import Proposal
 from dynacache.core.coordinator.write.group import SMALL_BYTES
@@ -30,7 +30,7 @@ from dynacache.errors import DynacacheError
 _USUAL_FLAGS: Final = FLAG_LENGTH | FLAG_METADATA | FLAG_NO_PAYLOAD | FLAG_PRECAUTION | FLAG_UNCOUNTED
 
 
-class FollowingRead(Steps):
+class FollowingRead(Sequential):
     """One read. ``read_alone`` serves it outside a transaction."""
 
     def __init__(

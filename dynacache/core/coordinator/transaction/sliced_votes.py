@@ -27,7 +27,7 @@ class SlicedProposal:
             timeout_ms=transaction.timeout_ms,
         )
 
-    def seal(self) -> Content:
+    def content_to_send(self) -> Content:
         """Return the changes."""
         return self._content
 

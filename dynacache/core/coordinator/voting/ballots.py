@@ -73,7 +73,7 @@ class Content(NamedTuple):
 
 
 class Sent(NamedTuple):
-    """When and how a message of claims (``direct.first_writes``) has left."""
+    """When and how a message of direct adds (``direct.first_writes``) has left."""
 
     at_s: float
     clock: int
@@ -86,7 +86,7 @@ class Candidate(Protocol):
 
     may_appeal: bool
 
-    def seal(self) -> Content:
+    def content_to_send(self) -> Content:
         """Return the changes, which are about to be sent."""
 
     def revised_bases(self, read_at: dict[bytes, int]) -> list[Basis] | None:
@@ -134,7 +134,7 @@ class Ballots:
             poll.start()
 
     def adopt(self, ballots: list["Ballot"], waiting: dict[ConnectionId, NodeId]) -> Pending:
-        """Return the poll of ballots that were sent together as claims. Every owner but those ``waiting`` has voted."""
+        """Return the poll of ballots that left together as direct adds. All owners but those ``waiting`` have voted."""
         poll = _Poll(self, ballots[0].prepare())
         poll.items = ballots
         poll.waiting = waiting
@@ -185,7 +185,7 @@ class Ballot:
         self.began_at = began_at
         self.timeout_ms = timeout_ms
         self.outcome = Outcome.OPEN
-        self.sealed_at = 0
+        self.sent_at = 0
         """The timestamp at which it was first sent, or 0. None of its versions is later."""
         self.asks_promises = not quorum.is_met_by_any_other
         self.outstanding = len(quorum.others)
@@ -214,9 +214,9 @@ class Ballot:
         ballots.unclosed[self] = None
 
     def mark_sent(self, sent: Sent, content: Content) -> None:
-        """Continue a claim that has been sent already. The ballot must be new."""
+        """Continue a direct add that has been sent already. The ballot must be new."""
         self.ballots.unsent.remove(self)
-        self._began_s, self.sealed_at, self._writer, self._digest = sent
+        self._began_s, self.sent_at, self._writer, self._digest = sent
         self.content = content
 
     def mark_won(self, answers: list[Answer]) -> None:
@@ -226,13 +226,13 @@ class Ballot:
         self.finish(answers)
 
     def prepare(self) -> _PollOptions:
-        """Seal the candidate unless that was done for an earlier round, and return how to send the ballot."""
+        """Take the candidate's content unless that was done for an earlier round, and return how to send the ballot."""
         ballots = self.ballots
-        if not self.sealed_at:
+        if not self.sent_at:
             assert self.candidate is not None
-            self.sealed_at = ballots.turn.clock.last
+            self.sent_at = ballots.turn.clock.last
             self._writer = ballots.local.issuer.writer
-            self.content = self.candidate.seal()
+            self.content = self.candidate.content_to_send()
             ballots.on_sent(self)
         bases, payload, size_bytes = self.content
         is_batch = len(bases) > 1 or len(payload) > 2
@@ -389,7 +389,7 @@ class Ballot:
         self.outcome = Outcome.UNKNOWN
         if local.issuer.writer == self._writer:  # or its next write would use the same dots
             local.issuer.change_writer()
-        local.votes_since = max(local.votes_since, self.sealed_at)
+        local.votes_since = max(local.votes_since, self.sent_at)
         local.store.dirty.add(self.partition)
 
     def give_up(self) -> None:
@@ -511,7 +511,7 @@ class _Poll(Pending):
         payload: list[bytes] = []
         proposals = []
         for ballot in self.items:
-            promise_at = ballot.sealed_at if options.asks_promises else 0
+            promise_at = ballot.sent_at if options.asks_promises else 0
             proposals.append((ballot.began_at, promise_at, ballot.content.bases))
             if not options.asks_promises:
                 payload += ballot.content.payload

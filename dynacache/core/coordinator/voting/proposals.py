@@ -4,7 +4,7 @@
 pops, or belongs to a transaction that reads. Of two such writes on a key, one must see the other, in any network
 fault. The winner's value stays, and a write that was refused leaves nothing.
 
-**Rule.** A majority of the owners vote, and the coordinator stores last. It computes the change, *holds* the keys,
+**Rule.** A majority of the owners vote, and the coordinator stores last. It computes the change, *blocks* the keys,
 which is its own vote, and proposes the change to the other owners. An owner votes by storing it, and only if it has
 nothing that the coordinator has missed (``write.votes``). Fallback nodes have no vote. Two majorities share an owner,
 which has voted for the second write only because that one had seen the first. Of three owners, one vote makes a
@@ -101,7 +101,7 @@ class _HeldKey:
 
 
 class Proposal:
-    """The changes of some transactions of one partition, and the hold on their keys."""
+    """The changes of some transactions of one partition, which block their keys."""
 
     may_appeal = True
 
@@ -141,14 +141,14 @@ class Proposal:
         return self.ballot.outcome is Outcome.LOST
 
     def promoted(self) -> "Proposal":
-        """Return itself. A claim (``direct.first_writes``) puts a proposal in its own place."""
+        """Return itself. A direct add (``direct.first_writes``) puts a proposal in its own place."""
         return self
 
-    def continue_claim(self, key: bytes, before: bytes | None, sent: Sent | None) -> None:
-        """Take the place of a claim on its only key, which may have changed since."""
+    def continue_direct_add(self, key: bytes, before: bytes | None, sent: Sent | None) -> None:
+        """Take the place of a direct add on its only key, which may have changed since."""
         self._keys[key].before = before
         if sent is not None:
-            self.ballot.mark_sent(sent, self.seal())
+            self.ballot.mark_sent(sent, self.content_to_send())
 
     # Gathering
 
@@ -156,7 +156,7 @@ class Proposal:
         """Return whether a transaction may join."""
         ballot = self.ballot
         is_alike = member.level == ballot.level and member.partition == ballot.partition
-        return is_alike and not ballot.sealed_at and self._size_bytes <= GROUP_LIMIT_BYTES
+        return is_alike and not ballot.sent_at and self._size_bytes <= GROUP_LIMIT_BYTES
 
     def is_current(self, key: bytes) -> bool:
         """Return whether no other node's write has changed a held key, so that a transaction may build on its copy."""
@@ -185,7 +185,7 @@ class Proposal:
                 held.sent += update.sent
                 self._size_bytes += sum(map(len, update.sent)) + WRITE_BYTES
 
-    def seal(self) -> Content:
+    def content_to_send(self) -> Content:
         """Return what the owners vote on. One that has objected may lack what a delta needs."""
         bases = []
         payload: list[bytes] = []
@@ -278,7 +278,7 @@ class Proposal:
         held = local.store.peek(ballot.partition, key)
         if held is not None and held == before:
             return record
-        return with_later_writes(local, ballot.partition, key, record, ballot.sealed_at, local.valid(key, held))
+        return with_later_writes(local, ballot.partition, key, record, ballot.sent_at, local.valid(key, held))
 
     def _abandon(self, error: DynacacheError) -> None:
         for member in self.members:

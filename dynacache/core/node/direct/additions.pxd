@@ -1,8 +1,8 @@
 cimport cython
 
 from dynacache.core.node.direct.flights cimport Flights
-from dynacache.core.node.direct.set_groups cimport Item, Rule, Run, rule_for
-from dynacache.core.storage.whole_records cimport sealed
+from dynacache.core.node.direct.set_groups cimport Item, Rule, SetGroup, rule_for
+from dynacache.core.storage.whole_records cimport as_whole
 
 cdef Py_ssize_t COST_UNIT_BYTES, RID_AT
 
@@ -48,14 +48,14 @@ cdef class Additions:
     cdef bint is_followed(self, key) except -1
     cdef bint _is_late(self, RoutedUpdate update, origin) except -1
     cdef Rule rule_of(self, route, level)
-    cdef Py_ssize_t _sealed_limit_bytes(self) except -1
+    cdef Py_ssize_t _whole_limit_bytes(self) except -1
     cdef _create(self, RoutedUpdate update)
     cdef _apply(self, RoutedUpdate update, held)
     cdef _count(self, delta, held, time, expire_ms)
     cdef _perform(self, RoutedUpdate update, held, time, expire_ms)
-    @cython.locals(run=Run)
+    @cython.locals(group=SetGroup)
     cdef send(self)
-    @cython.locals(first=RoutedUpdate, item=Item, run=Run)
-    cdef Run _run_of(self, KeyAdditions additions)
+    @cython.locals(first=RoutedUpdate, item=Item, group=SetGroup)
+    cdef SetGroup _group_of(self, KeyAdditions additions)
     @cython.locals(first=RoutedUpdate, update=RoutedUpdate)
     cpdef tuple _transaction_of(self, KeyAdditions additions)

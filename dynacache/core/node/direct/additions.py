@@ -43,9 +43,9 @@ from dynacache.core.datatypes.implementations import IMPLEMENTATIONS, INCREMENTS
 from dynacache.core.datatypes.members import Call, NotYet
 from dynacache.core.events import ConnectionId
 from dynacache.core.node.direct.flights import Flights
-from dynacache.core.node.direct.set_groups import COST_UNIT_BYTES, Item, Rule, Run, is_patient, rule_for
+from dynacache.core.node.direct.set_groups import COST_UNIT_BYTES, Item, Rule, SetGroup, is_patient, rule_for
 from dynacache.core.runtime.routes import Route
-from dynacache.core.storage.whole_records import LIMIT_BYTES, ZONES_LIMIT_BYTES, sealed
+from dynacache.core.storage.whole_records import LIMIT_BYTES, ZONES_LIMIT_BYTES, as_whole
 from dynacache.core.versioning.collections.settled import open_settled
 from dynacache.core.versioning.records import packed
 from dynacache.core.versioning.records.counters import count_on
@@ -262,7 +262,7 @@ class Additions:
         """Return None unless this node and the other owners are healthy. That cannot change before `send`."""
         if not self.unsent:
             self._rules.clear()
-            self._whole_bytes = self._sealed_limit_bytes()
+            self._whole_bytes = self._whole_limit_bytes()
             if not self.may_begin():
                 return None
         name = (route, level)
@@ -270,7 +270,7 @@ class Additions:
             self._rules[name] = rule_for(self._cluster, route, level)
         return self._rules[name]
 
-    def _sealed_limit_bytes(self) -> int:
+    def _whole_limit_bytes(self) -> int:
         """Return up to what size a result travels whole."""
         table = self._cluster.routes.placement.table
         if table is not self._table:
@@ -343,14 +343,14 @@ class Additions:
 
     def send(self) -> None:
         """Let the stored additions depart, in as few flights as their options allow."""
-        runs = [self._run_of(each) for each in self.unsent.values()]
+        groups = [self._group_of(each) for each in self.unsent.values()]
         self.unsent.clear()
-        runs.sort(key=_flight_of)
-        for run in runs:
-            self._flights.carry(run, self._turn.now_s)
+        groups.sort(key=_flight_of)
+        for group in groups:
+            self._flights.carry(group, self._turn.now_s)
         self._flights.depart()
 
-    def _run_of(self, additions: KeyAdditions) -> Run:
+    def _group_of(self, additions: KeyAdditions) -> SetGroup:
         first = additions.updates[0]
         self._turn.counters.writes += len(additions.updates)
         self._turn.counters.direct_additions += len(additions.updates)
@@ -359,18 +359,18 @@ class Additions:
         item.partition = first.partition
         item.rule = additions.rule
         if len(additions.stored) <= self._whole_bytes:
-            item.record = sealed(additions.before, additions.stored)
+            item.record = as_whole(additions.before, additions.stored)
         else:
             item.record = as_one_record(additions.sent, additions.stored)
-        run = Run(first.connection)
-        run.items.append(item)
-        run.rules.append(additions.rule)
-        run.check = additions.check
-        run.timeout_ms = first.plan.request.timeout_ms
-        run.cost = len(additions.updates) + 2 * min(len(additions.stored), SMALL_BYTES) // COST_UNIT_BYTES
-        run.answers = additions.answers()
-        run.make_transaction = partial(self._transaction_of, additions)
-        return run
+        group = SetGroup(first.connection)
+        group.items.append(item)
+        group.rules.append(additions.rule)
+        group.check = additions.check
+        group.timeout_ms = first.plan.request.timeout_ms
+        group.cost = len(additions.updates) + 2 * min(len(additions.stored), SMALL_BYTES) // COST_UNIT_BYTES
+        group.answers = additions.answers()
+        group.make_transaction = partial(self._transaction_of, additions)
+        return group
 
     def _transaction_of(self, additions: KeyAdditions) -> tuple[Transaction, Answer]:
         """Return the transaction that would have stored some additions, and the answer of its write."""

@@ -9,7 +9,7 @@ from dynacache.core.storage.engine cimport Engine
 cdef Py_ssize_t KEY_AT, KIND_AT, RID_AT, _PAYLOAD_AT
 
 @cython.final
-cdef class Claim:
+cdef class DirectAdd:
     cdef readonly object key, stored
     cdef RoutedUpdate update
     cdef object deadline_s, began_at, before, sent, reply, inquiry, proposal
@@ -49,8 +49,8 @@ cdef class FirstWrites:
     @cython.locals(rule=Rule)
     cdef Rule _rule_of(self, route)
     cdef _absence(self, RoutedUpdate update)
-    @cython.locals(claim=Claim)
-    cdef _claim(self, RoutedUpdate update, origin, Rule rule, held)
+    @cython.locals(add=DirectAdd)
+    cdef _begin_add(self, RoutedUpdate update, origin, Rule rule, held)
     @cython.locals(creation=Creation)
     cdef _begin_creation(self, RoutedUpdate update, origin, Rule rule, bint needs_all)
     cdef bint _is_value(self, held) except -1
@@ -61,15 +61,15 @@ cdef class FirstWrites:
     cdef _hold_lane(self, RoutedUpdate update)
     cdef _ask(self, item, Rule rule, timeout_ms, size_bytes)
     cdef send(self)
-    @cython.locals(claim=Claim, creation=Creation, refusal=Refusal)
+    @cython.locals(add=DirectAdd, creation=Creation, refusal=Refusal)
     cdef _send(self, inquiry, Rule rule)
-    cdef _basis_of(self, Claim claim)
+    cdef _basis_of(self, DirectAdd add)
     cpdef bint take_usual_reply(self, inquiry, connection, message) except -1
     cdef bint _is_as_sent(self, inquiry) except -1
-    @cython.locals(claim=Claim)
+    @cython.locals(add=DirectAdd)
     cdef bint _win_all(self, inquiry) except -1
-    cdef bint _win(self, Claim claim, sent_at) except -1
-    cdef _answer(self, Claim claim)
+    cdef bint _win(self, DirectAdd add, sent_at) except -1
+    cdef _answer(self, DirectAdd add)
     cdef _take_answers(self, inquiry, list answers)
     @cython.locals(update=RoutedUpdate)
     cdef _confirm(self, Refusal refusal, answer, Py_ssize_t peer_count)
@@ -79,8 +79,8 @@ cdef class FirstWrites:
     @cython.locals(update=RoutedUpdate)
     cdef _go_on(self, Creation creation, bint is_absent)
     cdef _give_up_reading(self, inquiry, cause)
-    @cython.locals(claim=Claim, rule=Rule)
+    @cython.locals(add=DirectAdd, rule=Rule)
     cdef _poll_of(self, inquiry)
-    cdef _won_ballot(self, Claim claim, sent, answers)
-    cpdef promote_claim(self, Claim claim)
-    cdef _propose(self, Claim claim, sent)
+    cdef _won_ballot(self, DirectAdd add, sent, answers)
+    cpdef promote_direct_add(self, DirectAdd add)
+    cdef _propose(self, DirectAdd add, sent)

@@ -3,13 +3,13 @@
 Both must learn that the other owners have nothing either. One *inquiry* asks them about all such keys of a round, with
 the messages and under the rules of a transaction:
 
-- An ``add`` is a *claim*: a proposal (``voting.proposals``) that its first vote wins. Only then is it stored here.
+- An ``add`` is a *direct add*: a proposal (``voting.proposals``) that its first vote wins. Only then is it stored here.
 - A counter or collection is created after a read has found nothing, as a plain addition. Further additions to the key
   wait with it, so none returns a sum before the read. If an owner may have forgotten the key, all must answer.
 - An ``add`` that finds a value is refused once another owner has the same version, or with local reads all have.
 
 Each request holds its lane meanwhile. Anything else, such as an objection, a record, a timer or a transaction that
-meets a claim, hands over to ordinary transactions, in a turn. A read has changed nothing, so it just begins again.
+meets a direct add, hands over to ordinary transactions, in a turn. A read has changed nothing, so it just begins again.
 
 An ``add`` waits for a move from its key, as a transaction. A creation waits like any other addition.
 """
@@ -58,7 +58,7 @@ _PAYLOAD_AT: Final = position(SET, "payload")
 _Writes = list[tuple[ConnectionId, Message, Request]]
 
 
-class Claim:
+class DirectAdd:
     """An ``add`` that waits for a vote. It stands for its proposal in ``LocalStore.proposed``."""
 
     key: bytes
@@ -84,7 +84,7 @@ class Claim:
     def promoted(self) -> Proposal:
         """Put an ordinary proposal in its place, and return that."""
         assert self.inquiry is not None
-        self.inquiry.first_writes.promote_claim(self)
+        self.inquiry.first_writes.promote_direct_add(self)
         assert self.proposal is not None
         return self.proposal
 
@@ -113,7 +113,7 @@ class Refusal:
 
 
 class Inquiry(Pending):
-    """One message to other owners of some keys: a ``WRITE`` with claims, or a ``READ`` for creations or refusals."""
+    """One message to other owners: a ``WRITE`` with direct adds, or a ``READ`` for creations or refusals."""
 
     def __init__(self, first_writes: "FirstWrites", rule: Rule, timeout_ms: int, kind: type) -> None:
         self.first_writes = first_writes
@@ -121,7 +121,7 @@ class Inquiry(Pending):
         self.timeout_ms = timeout_ms
         self.kind = kind
         """The class of its items."""
-        self.asks_for_votes = kind is Claim
+        self.asks_for_votes = kind is DirectAdd
         self.items: list[Any] = []
         self.size_bytes = 0
         self.request_id = 0
@@ -155,12 +155,12 @@ class Inquiry(Pending):
         self.first_writes.hand_over(self, Promotion.TIMEOUT).overdue()
 
     def promoted(self, cause: Promotion) -> Pending:
-        """Put the poll of ordinary ballots in the place of claims."""
+        """Put the poll of ordinary ballots in the place of direct adds."""
         return self.first_writes.hand_over(self, cause) if self.asks_for_votes else self
 
 
 class FirstWrites:
-    """The claims and creations of one node. ``slot_queues`` are those of ``dispatch.slot_order``."""
+    """The direct adds and creations of one node. ``slot_queues`` are those of ``dispatch.slot_order``."""
 
     unsent: dict[tuple[object, ...], Inquiry]
     """Call `send` after sending the writes that were stored before."""
@@ -170,8 +170,8 @@ class FirstWrites:
     """The writes, partition and deadline of each transaction that must follow a read. A turn calls `begin_declined`."""
     waiting_count: int
     """The requests that wait for an inquiry."""
-    on_sent: Callable[[Claim], None] | None
-    on_won: Callable[[Claim], None] | None
+    on_sent: Callable[[DirectAdd], None] | None
+    on_won: Callable[[DirectAdd], None] | None
     """These two are for the simulator, like the callbacks of ``Ballots``."""
 
     def __init__(self, dispatcher: Dispatcher, additions: Additions, slot_queues: Sized) -> None:
@@ -229,7 +229,7 @@ class FirstWrites:
                     return False
                 self._begin_refusal(update, origin, rule, held)
             elif update.plan.is_add:
-                self._claim(update, origin, rule, held)
+                self._begin_add(update, origin, rule, held)
             elif size_of(update.message) <= SMALL_BYTES:
                 self._begin_creation(update, origin, rule, forgotten is not None)
             else:
@@ -253,28 +253,28 @@ class FirstWrites:
         has_forgotten = ghosts.count or ghosts.watermarks.highest
         return absence(self._store, update.partition, update.key) if has_forgotten else None
 
-    def _claim(self, update: RoutedUpdate, origin: Origin | None, rule: Rule, held: bytes | None) -> None:
+    def _begin_add(self, update: RoutedUpdate, origin: Origin | None, rule: Rule, held: bytes | None) -> None:
         key = update.key
         request = update.plan.request
-        claim = Claim.__new__(Claim)
-        claim.began_at = self._turn.clock.last
+        add = DirectAdd.__new__(DirectAdd)
+        add.began_at = self._turn.clock.last
         payload = update.message[_PAYLOAD_AT]
-        claim.stored, claim.sent = self._minting.mint(
+        add.stored, add.sent = self._minting.mint(
             update.route, update.partition, key, held, request.payload_flags, payload, request.ttl_ms, None
         )
         if self._store.invalidation.active:
-            self._local.require_valid(key, claim.sent)
+            self._local.require_valid(key, add.sent)
         if not self._store.store.may_evict(update.partition, key):
-            self._local.reserve(update.route, update.partition, [(key, claim.stored)], 0)
-        claim.reply = self._reply_to_add(update, claim.sent, True)
-        claim.key = key
-        claim.update = update
-        claim.deadline_s = self._lateness.deadline_s(update.message, origin)
-        claim.before = held
-        claim.has_won = False
-        claim.proposal = None
-        claim.inquiry = self._ask(claim, rule, request.timeout_ms, len(key) + len(claim.sent) + WRITE_BYTES)
-        self._proposed[key] = claim
+            self._local.reserve(update.route, update.partition, [(key, add.stored)], 0)
+        add.reply = self._reply_to_add(update, add.sent, True)
+        add.key = key
+        add.update = update
+        add.deadline_s = self._lateness.deadline_s(update.message, origin)
+        add.before = held
+        add.has_won = False
+        add.proposal = None
+        add.inquiry = self._ask(add, rule, request.timeout_ms, len(key) + len(add.sent) + WRITE_BYTES)
+        self._proposed[key] = add
 
     def _begin_creation(self, update: RoutedUpdate, origin: Origin | None, rule: Rule, needs_all: bool) -> None:
         timeout_ms = update.request().timeout_ms
@@ -376,11 +376,11 @@ class FirstWrites:
         message: Message
         if inquiry.asks_for_votes:
             proposals = []
-            for claim in inquiry.items:
-                payload += claim.key, claim.sent
-                proposals.append((claim.began_at, 0, [self._basis_of(claim)]))
+            for add in inquiry.items:
+                payload += add.key, add.sent
+                proposals.append((add.began_at, 0, [self._basis_of(add)]))
                 if self.on_sent is not None:
-                    self.on_sent(claim)
+                    self.on_sent(add)
             head = (WRITE, request_id, clock, digest, timeout_ms, None, payload)
             message = (*head, False, CHECK_VOTE, 0, 0, (), (), proposals)
         else:
@@ -394,13 +394,13 @@ class FirstWrites:
         for peer in peers:
             turn.effects.send(peer, message)
 
-    def _basis_of(self, claim: Claim) -> Basis:
-        return Basis.of(claim.key, None if claim.before is None else self._local.valid(claim.key, claim.before), 0)
+    def _basis_of(self, add: DirectAdd) -> Basis:
+        return Basis.of(add.key, None if add.before is None else self._local.valid(add.key, add.before), 0)
 
     # The usual answers
 
     def take_usual_reply(self, inquiry: Inquiry, connection: ConnectionId, message: Any) -> bool:
-        """Take a reply that has the fields of its kind. Return False if claims need their proposals for it."""
+        """Take a reply that has the fields of its kind. Return False if direct adds need their proposals for it."""
         if connection not in inquiry.waiting:
             return True
         if inquiry.asks_for_votes and not (is_plain_acknowledgement(message) and self._win_all(inquiry)):
@@ -417,8 +417,8 @@ class FirstWrites:
             is_usual = type(answers) is list and len(answers) == len(inquiry.items) and self._is_as_sent(inquiry)
             self._take_answers(inquiry, answers if is_usual and not is_behind else [False] * len(inquiry.items))
         elif inquiry.awaits_all and not inquiry.waiting:
-            for claim in inquiry.items:
-                self._answer(claim)
+            for add in inquiry.items:
+                self._answer(add)
         if not inquiry.waiting:
             del self.by_id[inquiry.request_id]
             self._in_flight.pending.pop(inquiry.request_id, None)
@@ -429,7 +429,7 @@ class FirstWrites:
         return bool(inquiry.sent.digest == self._cluster.digest and self._additions.may_begin())
 
     def _win_all(self, inquiry: Inquiry) -> bool:
-        """Store and answer the claims of an inquiry after a vote. Return False if one of them needs its proposal."""
+        """Store and answer the direct adds of an inquiry after a vote. Return False if one needs its proposal."""
         if len(inquiry.waiting) < inquiry.peer_count:  # they have won before
             return not inquiry.awaits_all or self._is_as_sent(inquiry)
         if not self._is_as_sent(inquiry):
@@ -437,50 +437,50 @@ class FirstWrites:
         assert inquiry.sent is not None
         awaits_all = inquiry.awaits_all
         sent_at = inquiry.sent.clock
-        for claim in inquiry.items:
-            if claim.has_won:  # between turns, before another claim left this reply to a turn
+        for add in inquiry.items:
+            if add.has_won:  # between turns, before another direct add left this reply to a turn
                 continue
-            if not self._win(claim, sent_at):
+            if not self._win(add, sent_at):
                 return False
             if not awaits_all:
-                self._answer(claim)
+                self._answer(add)
         return True
 
-    def _win(self, claim: Claim, sent_at: int) -> bool:
-        """Store a claim unless its key has changed, or has had a later version meanwhile."""
+    def _win(self, add: DirectAdd, sent_at: int) -> bool:
+        """Store a direct add unless its key has changed, or has had a later version meanwhile."""
         store = self._store
-        key = claim.key
-        partition = claim.update.partition
-        if store.peek(partition, key) != claim.before or self._additions.is_followed(key):
+        key = add.key
+        partition = add.update.partition
+        if store.peek(partition, key) != add.before or self._additions.is_followed(key):
             return False
         ghosts = store.store.ghosts
-        has_forgotten = claim.before is None and (ghosts.count or ghosts.watermarks.highest)
+        has_forgotten = add.before is None and (ghosts.count or ghosts.watermarks.highest)
         if has_forgotten and (store.absence.superseded_before(partition, key) or 0) > sent_at:
             return False
-        claim.has_won = True
+        add.has_won = True
         try:
-            if claim.before is None:
-                store.insert(partition, key, claim.stored)
+            if add.before is None:
+                store.insert(partition, key, add.stored)
             else:
-                store.put(partition, key, claim.stored)
+                store.put(partition, key, add.stored)
         except Exception as error:
-            claim.has_won = False
+            add.has_won = False
             self._turn.error_for(error)  # which reports a bug
             return False
-        store.added_keys.add(partition, key, claim.stored)
+        store.added_keys.add(partition, key, add.stored)
         del self._proposed[key]
-        claim.inquiry = None
+        add.inquiry = None
         self.waiting_count -= 1
         self._turn.counters.direct_sets += 1
-        self._key_order.finish(claim.update.connection, claim.update.message[RID_AT])
+        self._key_order.finish(add.update.connection, add.update.message[RID_AT])
         if self._key_events.is_observed:
             self._key_events.emit(KeyChange.SET, key)
         if self.on_won is not None:
-            self.on_won(claim)
+            self.on_won(add)
         return True
 
-    def _answer(self, claim: Claim) -> None:
-        self._turn.effects.sends.setdefault(claim.update.connection, []).append(claim.reply)
+    def _answer(self, add: DirectAdd) -> None:
+        self._turn.effects.sends.setdefault(add.update.connection, []).append(add.reply)
 
     def _take_answers(self, inquiry: Inquiry, answers: list[Any]) -> None:
         """An answer is True for the same version, None for an absent key, and a number if that may have been evicted.
@@ -580,9 +580,9 @@ class FirstWrites:
         self.send()
         for inquiry in list(self.by_id.values()):
             self.hand_over(inquiry, Promotion.REVIEW)
-        for claim in list(self._proposed.values()):
-            if type(claim) is Claim:
-                self.promote_claim(claim)
+        for add in list(self._proposed.values()):
+            if type(add) is DirectAdd:
+                self.promote_direct_add(add)
         self.creations.clear()
         self.waiting_count = 0
 
@@ -600,49 +600,49 @@ class FirstWrites:
         assert inquiry.sent is not None
         rule = inquiry.rule
         ballots = []
-        for claim in inquiry.items:
-            if claim.has_won:
-                answers = [(claim.update.connection, claim.reply)] if rule.awaits_all else []
-                ballot = self._won_ballot(claim, inquiry.sent, answers)
+        for add in inquiry.items:
+            if add.has_won:
+                answers = [(add.update.connection, add.reply)] if rule.awaits_all else []
+                ballot = self._won_ballot(add, inquiry.sent, answers)
             else:
-                ballot = self._propose(claim, inquiry.sent).ballot
+                ballot = self._propose(add, inquiry.sent).ballot
             ballots.append(ballot)
         waiting = {each.connection: each.node_id for each in rule.route.others if each.connection in inquiry.waiting}
         return self._context.ballots.adopt(ballots, waiting)
 
-    def _won_ballot(self, claim: Claim, sent: Sent, answers: list[Answer]) -> Ballot:
-        update = claim.update
+    def _won_ballot(self, add: DirectAdd, sent: Sent, answers: list[Answer]) -> Ballot:
+        update = add.update
         ballot = Ballot(
             self._context.ballots,
             None,
             update.route,
             update.partition,
             level=Level.QUORUM,
-            began_at=claim.began_at,
+            began_at=add.began_at,
             timeout_ms=update.plan.request.timeout_ms,
         )
-        ballot.mark_sent(sent, Content([], [claim.key, claim.sent], len(claim.sent)))
+        ballot.mark_sent(sent, Content([], [add.key, add.sent], len(add.sent)))
         ballot.mark_won(answers)
         return ballot
 
-    def promote_claim(self, claim: Claim) -> None:
-        """Make a proposal of a claim. Once it has been sent, the others of its inquiry share its fate."""
-        inquiry = claim.inquiry
+    def promote_direct_add(self, add: DirectAdd) -> None:
+        """Make a proposal of a direct add. Once it has been sent, the others of its inquiry share its fate."""
+        inquiry = add.inquiry
         assert inquiry is not None
         if inquiry.sent is None:
-            inquiry.items.remove(claim)
-            self._propose(claim, None)
+            inquiry.items.remove(add)
+            self._propose(add, None)
         elif inquiry.request_id in self.by_id:
             self.hand_over(inquiry, Promotion.NEXT_REQUEST)
         else:  # a bug has ended it, and its ballot will be given up
-            self._propose(claim, inquiry.sent)
+            self._propose(add, inquiry.sent)
 
-    def _propose(self, claim: Claim, sent: Sent | None) -> Proposal:
-        update = claim.update
-        copy = Update(update.request(), update.partition, held=claim.before, stored=claim.stored, sent=[claim.sent])
-        change = OperationResult(claim.stored, claim.sent, claim.reply)
-        single = Single(self._dispatcher.updater, update.connection, copy.request, update.partition, claim.deadline_s)
-        claim.proposal = single.propose_claimed(update.route, claim.began_at, copy, change, sent)
-        claim.inquiry = None
+    def _propose(self, add: DirectAdd, sent: Sent | None) -> Proposal:
+        update = add.update
+        copy = Update(update.request(), update.partition, held=add.before, stored=add.stored, sent=[add.sent])
+        change = OperationResult(add.stored, add.sent, add.reply)
+        single = Single(self._dispatcher.updater, update.connection, copy.request, update.partition, add.deadline_s)
+        add.proposal = single.propose_direct_add(update.route, add.began_at, copy, change, sent)
+        add.inquiry = None
         self.waiting_count -= 1
-        return claim.proposal
+        return add.proposal

@@ -1,7 +1,7 @@
 cimport cython
 from libc.stdint cimport int64_t
 
-from dynacache.core.node.direct.set_groups cimport Item, Rule, Run
+from dynacache.core.node.direct.set_groups cimport Item, Rule, SetGroup
 from dynacache.core.coordinator.write.minting cimport Minting
 from dynacache.core.coordinator.write.operation_ids cimport OperationIds
 
@@ -12,7 +12,7 @@ cdef class Flight:
     cdef readonly object request_id, digest, check
     cdef readonly int64_t timeout_ms
     cdef readonly double began_s
-    cdef readonly list runs
+    cdef readonly list groups
     cdef readonly dict waiting
     cdef int64_t cost
 
@@ -30,20 +30,20 @@ cdef class Flights:
     cdef Flight _open
 
     @cython.locals(item=Item)
-    cdef add(self, Run run, double now_s)
+    cdef add(self, SetGroup group, double now_s)
     @cython.locals(item=Item)
-    cdef carry(self, Run run, double now_s)
+    cdef carry(self, SetGroup group, double now_s)
     @cython.locals(flight=Flight)
-    cdef Flight _flight_for(self, Run run, double now_s)
-    cdef _store(self, Run run, Item item)
-    cdef _fail(self, Run run, Item item, cause)
+    cdef Flight _flight_for(self, SetGroup group, double now_s)
+    cdef _store(self, SetGroup group, Item item)
+    cdef _fail(self, SetGroup group, Item item, cause)
     cdef depart(self)
-    @cython.locals(run=Run)
+    @cython.locals(group=SetGroup)
     cpdef acknowledge(self, Flight flight, peer, double now_s)
-    @cython.locals(run=Run)
+    @cython.locals(group=SetGroup)
     cpdef hand_over(self, Flight flight)
     @cython.locals(rule=Rule, item=Item, ordered=dict)
-    cdef _answer_if_met(self, Flight flight, Run run)
+    cdef _answer_if_met(self, Flight flight, SetGroup group)
     @cython.locals(sends=dict)
     cdef list _queue_of(self, connection)
 

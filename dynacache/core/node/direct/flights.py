@@ -1,6 +1,6 @@
-"""Stores runs of plain sets and deletes, and replicates them and additions in *flights*: one ``WRITE`` to each peer.
+"""Stores groups of plain sets and deletes, and replicates them and additions in *flights*: one ``WRITE`` to each peer.
 
-A flight understands only a plain acknowledgement. It answers a run when every set has its quorum and has reached its
+A flight understands only a plain acknowledgement. It answers a group when every set has its quorum and has reached its
 first owner. Anything else turns it into an ordinary group of writes (``promotion``).
 
 Like the parts of a turn, it puts its messages into ``Turn.effects``.
@@ -16,15 +16,15 @@ from dynacache.core.coordinator.write.operation_ids import FOUND_NOTHING
 from dynacache.core.coordinator.write.writer import Writer
 from dynacache.core.datatypes.reading import read
 from dynacache.core.events import ConnectionId, Message
-from dynacache.core.node.direct.set_groups import Item, Run
+from dynacache.core.node.direct.set_groups import Item, SetGroup
 from dynacache.core.runtime.turn import NO_CLIENT
 
 _FLIGHT_COST: Final = 96
-"""A flight that has reached this cost takes no more runs, so that the replicas can begin."""
+"""A flight that has reached this cost takes no more groups, so that the replicas can begin."""
 
 
 class Flight:
-    """Runs with the same check and timeout."""
+    """Groups with the same check and timeout."""
 
     request_id: int
     check: int
@@ -32,7 +32,7 @@ class Flight:
     began_s: float
     digest: int
     """Of the member table under which it was sent."""
-    runs: list[Run]
+    groups: list[SetGroup]
     cost: int
     waiting: dict[ConnectionId, list[bytes]]
     """The keys and records for each peer, until it has answered."""
@@ -69,59 +69,59 @@ class Flights:
         self.by_id = {}
         self.unanswered_cost = 0
 
-    def add(self, run: Run, now_s: float) -> None:
-        """Store the sets of a run, and add them to the next flight."""
+    def add(self, group: SetGroup, now_s: float) -> None:
+        """Store the sets of a group, and add them to the next flight."""
         counters = self._turn.counters
-        counters.writes += len(run.items)
+        counters.writes += len(group.items)
         delete_count = 0
         stored = []
-        for item in run.items:
+        for item in group.items:
             delete_count += item.is_delete
             try:
-                self._store(run, item)
+                self._store(group, item)
             except Exception as error:
-                self._fail(run, item, error)
+                self._fail(group, item, error)
             else:
                 stored.append(item)
-        counters.direct_sets += len(run.items) - delete_count
+        counters.direct_sets += len(group.items) - delete_count
         if delete_count:
             counters.direct_deletes += delete_count
-        run.items = stored
-        self.carry(run, now_s)
+        group.items = stored
+        self.carry(group, now_s)
 
-    def carry(self, run: Run, now_s: float) -> None:
-        """Add a run that has been stored to the next flight."""
-        flight = self._flight_for(run, now_s)
-        for item in run.items:
+    def carry(self, group: SetGroup, now_s: float) -> None:
+        """Add a group that has been stored to the next flight."""
+        flight = self._flight_for(group, now_s)
+        for item in group.items:
             _board(flight, item)
-        flight.runs.append(run)
-        flight.cost += run.cost
-        self.unanswered_cost += run.cost
-        self._answer_if_met(flight, run)
+        flight.groups.append(group)
+        flight.cost += group.cost
+        self.unanswered_cost += group.cost
+        self._answer_if_met(flight, group)
         if flight.cost >= _FLIGHT_COST:
             self.depart()
 
-    def _flight_for(self, run: Run, now_s: float) -> Flight:
+    def _flight_for(self, group: SetGroup, now_s: float) -> Flight:
         flight = self._open
-        if flight is not None and flight.check == run.check and flight.timeout_ms == run.timeout_ms:
+        if flight is not None and flight.check == group.check and flight.timeout_ms == group.timeout_ms:
             return flight
         self.depart()
         self._open = flight = Flight.__new__(Flight)
-        flight.check = run.check
-        flight.timeout_ms = run.timeout_ms
+        flight.check = group.check
+        flight.timeout_ms = group.timeout_ms
         flight.began_s = now_s
-        flight.runs = []
+        flight.groups = []
         flight.cost = 0
         flight.waiting = {}
         return flight
 
-    def _store(self, run: Run, item: Item) -> None:
+    def _store(self, group: SetGroup, item: Item) -> None:
         if item.is_delete:
             item.record = self._minting.delete(item.partition, item.key, item.held, item.result)
             item.held = None
         else:
             item.record = self._minting.put(
-                item.rule.route, item.partition, item.key, item.flags, item.payload, item.ttl_ms, run.fill
+                item.rule.route, item.partition, item.key, item.flags, item.payload, item.ttl_ms, group.fill
             )
             item.payload = b""
         if item.is_described:
@@ -132,17 +132,17 @@ class Flights:
             if not item.result:
                 self._operations.remember(item.operation_id + FOUND_NOTHING, item.key)
         if item.rule.first:  # the first owner may repeat it, so later requests on its key must wait
-            if run.connection not in self._ordered_sets:
-                self._ordered_sets[run.connection] = {}
-            self._ordered_sets[run.connection][item.rid] = item.sent_key
+            if group.connection not in self._ordered_sets:
+                self._ordered_sets[group.connection] = {}
+            self._ordered_sets[group.connection][item.rid] = item.sent_key
 
-    def _fail(self, run: Run, item: Item, cause: Exception) -> None:
+    def _fail(self, group: SetGroup, item: Item, cause: Exception) -> None:
         error = self._turn.error_for(cause, kind=str(DELETE if item.is_delete else SET))
-        if run.many_rid is None:
-            self._turn.fail(run.connection, item.rid, error)
+        if group.many_rid is None:
+            self._turn.fail(group.connection, item.rid, error)
         else:
             self._turn.fail(NO_CLIENT, item.rid, error)  # which only counts it
-            run.failed.append([item.rid, error.code, str(error)])
+            group.failed.append([item.rid, error.code, str(error)])
 
     def depart(self) -> None:
         """Send the flight that has been filled, if there is one."""
@@ -172,9 +172,9 @@ class Flights:
         """Count a plain acknowledgement."""
         if flight.waiting.pop(peer, None) is None:
             return
-        for run in flight.runs:
-            if not run.is_answered:
-                self._answer_if_met(flight, run)
+        for group in flight.groups:
+            if not group.is_answered:
+                self._answer_if_met(flight, group)
         if not flight.waiting:
             del self.by_id[flight.request_id]
             self._in_flight.pending.pop(flight.request_id, None)
@@ -184,32 +184,32 @@ class Flights:
     def hand_over(self, flight: Flight) -> None:
         """Forget a flight that is being promoted."""
         del self.by_id[flight.request_id]
-        for run in flight.runs:
-            if not run.is_answered:
-                self.unanswered_cost -= run.cost
+        for group in flight.groups:
+            if not group.is_answered:
+                self.unanswered_cost -= group.cost
 
-    def _answer_if_met(self, flight: Flight, run: Run) -> None:
-        for rule in run.rules:
-            if run.items and not rule.is_met(flight.waiting):
+    def _answer_if_met(self, flight: Flight, group: SetGroup) -> None:
+        for rule in group.rules:
+            if group.items and not rule.is_met(flight.waiting):
                 return
-        run.is_answered = True
-        run.make_transaction = None  # it holds whole records
-        self.unanswered_cost -= run.cost
-        if run.answers is not None:
-            for connection, reply in run.answers:
+        group.is_answered = True
+        group.make_transaction = None  # it holds whole records
+        self.unanswered_cost -= group.cost
+        if group.answers is not None:
+            for connection, reply in group.answers:
                 self._queue_of(connection).append(reply)
             return
-        replies = self._queue_of(run.connection)
-        if run.many_rid is not None:
-            replies.append((RESULT, run.many_rid, run.failed))
+        replies = self._queue_of(group.connection)
+        if group.many_rid is not None:
+            replies.append((RESULT, group.many_rid, group.failed))
             return
-        ordered = self._ordered_sets.get(run.connection)
-        for item in run.items:
+        ordered = self._ordered_sets.get(group.connection)
+        for item in group.items:
             replies.append(item.reply(item.rid))
             if ordered is not None:
                 ordered.pop(item.rid, None)
         if ordered is not None and not ordered:
-            del self._ordered_sets[run.connection]
+            del self._ordered_sets[group.connection]
 
     def _queue_of(self, connection: ConnectionId) -> list[Message]:
         sends = self._turn.effects.sends

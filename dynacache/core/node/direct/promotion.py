@@ -14,7 +14,7 @@ from dynacache.core.coordinator.write.group import WRITE_BYTES, GroupOptions, Ou
 from dynacache.core.coordinator.write.write import Answer, Write
 from dynacache.core.events import ConnectionId, Message
 from dynacache.core.node.direct.flights import Flight, Flights, is_plain_acknowledgement
-from dynacache.core.node.direct.set_groups import Item, Run
+from dynacache.core.node.direct.set_groups import Item, SetGroup
 from dynacache.core.runtime.in_flight import Pending, Promotion
 from dynacache.core.runtime.turn import NO_CLIENT
 from dynacache.core.storage.whole_records import opened
@@ -75,31 +75,31 @@ class PendingFlight(Pending):
         group = WriteGroup(self.outbox, options)
         group.request_id = flight.request_id
         group.digest = flight.digest
-        for run in flight.runs:
-            if run.answers is None:
-                self._add_sets(group, run)
+        for sets in flight.groups:
+            if sets.answers is None:
+                self._add_sets(group, sets)
             else:
-                self._add_additions(group, run)
+                self._add_additions(group, sets)
         group.prompt.update(group.writes_by_peer)
         return group
 
-    def _add_sets(self, group: WriteGroup, run: Run) -> None:
-        connection, first_id = self._reply_address(run)
-        for item in run.items:
+    def _add_sets(self, group: WriteGroup, sets: SetGroup) -> None:
+        connection, first_id = self._reply_address(sets)
+        for item in sets.items:
             answer = (connection, item.reply(first_id + item.rid))
-            self._add_write(group, item, None if run.is_answered else answer)
+            self._add_write(group, item, None if sets.is_answered else answer)
 
-    def _add_additions(self, group: WriteGroup, run: Run) -> None:
-        (item,) = run.items
-        transaction, answer = (None, None) if run.make_transaction is None else run.make_transaction()
+    def _add_additions(self, group: WriteGroup, sets: SetGroup) -> None:
+        (item,) = sets.items
+        transaction, answer = (None, None) if sets.make_transaction is None else sets.make_transaction()
         self._add_write(group, item, answer, transaction)
 
-    def _reply_address(self, run: Run) -> tuple[ConnectionId, int]:
-        """Return the connection that gets the reply to each set of a run, and what to add to its id."""
-        if run.many_rid is None or run.is_answered:
-            return run.connection, 0
-        replies = ManyReplies(self.outbox.in_flight, run.connection, run.many_rid, len(run.items) + len(run.failed))
-        replies.add_failures(run.failed)
+    def _reply_address(self, sets: SetGroup) -> tuple[ConnectionId, int]:
+        """Return the connection that gets the reply to each set of a group, and what to add to its id."""
+        if sets.many_rid is None or sets.is_answered:
+            return sets.connection, 0
+        replies = ManyReplies(self.outbox.in_flight, sets.connection, sets.many_rid, len(sets.items) + len(sets.failed))
+        replies.add_failures(sets.failed)
         return LOOPBACK, replies.first_id
 
     def _add_write(self, group: WriteGroup, item: Item, answer: Answer | None, transaction: object = None) -> None:

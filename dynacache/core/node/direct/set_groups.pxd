@@ -32,7 +32,7 @@ cdef class Item:
     cpdef reply(self, rid)
 
 @cython.final
-cdef class Run:
+cdef class SetGroup:
     cdef readonly object connection, many_rid, check, make_transaction
     cdef readonly list items, failed, answers
     cdef readonly bint is_answered
@@ -48,7 +48,7 @@ cdef class _SetOptions:
     cdef dict rules
 
 @cython.final
-cdef class Runs:
+cdef class SetGroups:
     cdef object _fast_path, _cluster, _key_order, _hints, _covers, _policy, _store, _deletes
     cdef OperationIds _operations
     cdef dict _policies, _options, _rules, _proposed
@@ -58,25 +58,25 @@ cdef class Runs:
     cdef bint wants_time, _is_ordered, _may_retry, _has_deletes
     cdef int64_t _shift, _age_limit_ms, _value_limit_bytes
 
-    cdef list runs_of(self, connection, list messages, covers, double now_s)
-    @cython.locals(run=Run)
-    cdef bint _add(self, list runs, message, double now_s) except -1
+    cdef list groups_of(self, connection, list messages, covers, double now_s)
+    @cython.locals(group=SetGroup)
+    cdef bint _add(self, list groups, message, double now_s) except -1
     cdef bint _read_stamp(self, stamp, double now_s) except -1
-    cdef bint _add_many(self, Run run, message) except -1
-    cdef bint _add_single(self, Run run, message) except -1
+    cdef bint _add_many(self, SetGroup group, message) except -1
+    cdef bint _add_single(self, SetGroup group, message) except -1
     @cython.locals(item=Item)
-    cdef bint _add_delete(self, Run run, message) except -1
+    cdef bint _add_delete(self, SetGroup group, message) except -1
     @cython.locals(item=Item, options=_SetOptions)
-    cdef bint _add_set(self, Run run, message) except -1
+    cdef bint _add_set(self, SetGroup group, message) except -1
     cdef bint _enter_namespace(self, key) except -1
     cdef _SetOptions _options_of(self, tuple given, message)
     @cython.locals(rule=Rule)
-    cdef bint _place(self, Run run, Item item, _SetOptions options) except -1
+    cdef bint _place(self, SetGroup group, Item item, _SetOptions options) except -1
     cdef bint _is_diverted(self, Item item) except -1
     cdef bint _is_first_attempt(self, Item item) except -1
-    cdef bint _admit_fill(self, Run run, Item item, message) except -1
+    cdef bint _admit_fill(self, SetGroup group, Item item, message) except -1
 
-@cython.locals(run=Run, item=Item)
-cdef bint _deletes_a_written_key(list runs) except -1
-@cython.locals(run=Run, item=Item)
-cdef bint _repeats_an_operation(list runs) except -1
+@cython.locals(group=SetGroup, item=Item)
+cdef bint _deletes_a_written_key(list groups) except -1
+@cython.locals(group=SetGroup, item=Item)
+cdef bint _repeats_an_operation(list groups) except -1

@@ -1,4 +1,4 @@
-"""Checks whether the requests of one input are all plain sets that a flight can carry, and makes *runs* of them.
+"""Checks whether the requests of one input are all plain sets that a flight can carry, and makes *set groups* of them.
 
 A plain delete counts as a set without a value, if it needs no read (``deletes``).
 
@@ -138,13 +138,13 @@ class Item:
         return (DONE, rid, True, self.metadata) if self.is_described else (DONE, rid, self.result)
 
 
-class Run:
+class SetGroup:
     """Sets that are answered together: one request, or one input of a Redis client, whose replies are in order."""
 
     connection: ConnectionId
     items: list[Item]
     rules: list[Rule]
-    """The distinct quorum rules of this run's items."""
+    """The distinct quorum rules of this group's items."""
     check: int
     """What the replicas report: the ``must_win`` of its ``WRITE``."""
     timeout_ms: int
@@ -154,7 +154,7 @@ class Run:
     make_transaction: Callable[[], tuple[object, Answer]] | None
     """Set while those are unanswered, because a replica's report may have to correct them."""
     fill: PlainFill | None
-    """The fill, if the run's only item is one."""
+    """The fill, if the group's only item is one."""
     many_rid: int | None
     """The request id, if it is a ``WRITE_MANY``."""
     failed: list[list[int | str]]
@@ -185,8 +185,8 @@ class _SetOptions:
     rules: dict[Route, Rule | None]
 
 
-class Runs:
-    """Makes the runs of one node."""
+class SetGroups:
+    """Makes the groups of one node."""
 
     wants_time: bool
     """The latest input has asked for this node's time."""
@@ -223,10 +223,10 @@ class Runs:
         for rules in self._rules.values():
             rules.clear()
 
-    def runs_of(
+    def groups_of(
         self, connection: ConnectionId, messages: list[Any], covers: Callable[[bytes], bool] | None, now_s: float
-    ) -> list[Run] | None:
-        """Return the runs of unchecked messages, or None if any needs a turn. ``covers`` is a limited token's."""
+    ) -> list[SetGroup] | None:
+        """Return the groups of unchecked messages, or None if any needs a turn. ``covers`` is a limited token's."""
         if connection in self._key_order.lanes:  # which it also has while its writes wait in ``slot_order``
             return None
         self.wants_time = self._has_deletes = False
@@ -237,31 +237,31 @@ class Runs:
         self._may_retry = self._policy is None or self._policy.retries_writes
         if self._policy is not None and not self._fast_path.router.may_divert(self._policy):
             self._policy = None
-        runs = [Run(connection)]
+        groups = [SetGroup(connection)]
         try:
             for message in messages:
-                if not self._add(runs, message, now_s):
+                if not self._add(groups, message, now_s):
                     return None
         except DynacacheError:
             return None
-        if self._has_deletes and _deletes_a_written_key(runs):
+        if self._has_deletes and _deletes_a_written_key(groups):
             return None
-        return None if _repeats_an_operation(runs) else runs
+        return None if _repeats_an_operation(groups) else groups
 
-    def _add(self, runs: list[Run], message: Any, now_s: float) -> bool:
+    def _add(self, groups: list[SetGroup], message: Any, now_s: float) -> bool:
         """A fill is checked against the store, so it must be the only set."""
         kind = message[0]
         if kind == STAMP:
             return self._read_stamp(message, now_s)
-        run = runs[-1]
-        if run.items and (run.fill is not None or len(message) == FILL_LENGTH):
+        group = groups[-1]
+        if group.items and (group.fill is not None or len(message) == FILL_LENGTH):
             return False
-        if run.items and (run.many_rid is not None or kind == WRITE_MANY or not self._is_ordered):
-            run = Run(run.connection)
-            runs.append(run)
+        if group.items and (group.many_rid is not None or kind == WRITE_MANY or not self._is_ordered):
+            group = SetGroup(group.connection)
+            groups.append(group)
         if kind == WRITE_MANY:
-            return self._add_many(run, message)
-        return self._add_single(run, message)
+            return self._add_many(group, message)
+        return self._add_single(group, message)
 
     def _read_stamp(self, stamp: Any, now_s: float) -> bool:
         """Note the age of the requests behind a ``STAMP``. Return False if it is malformed."""
@@ -275,7 +275,7 @@ class Runs:
         self._age_ms = now_s * 1000 - sent_ms
         return True
 
-    def _add_many(self, run: Run, message: Any) -> bool:
+    def _add_many(self, group: SetGroup, message: Any) -> bool:
         """A turn orders the keys of all such requests as one connection's, so none of those may be waiting."""
         if len(message) != _MANY_LENGTH or self._policy is not None:
             return False
@@ -288,36 +288,36 @@ class Runs:
             return False
         if values is not None and (type(values) is not list or len(values) != 2 * len(keys)):
             return False
-        run.many_rid = rid
+        group.many_rid = rid
         for single in single_writes(message):  # noqa: SIM110 - a C method cannot have a closure
-            if not self._add_single(run, single):
+            if not self._add_single(group, single):
                 return False
         return True
 
-    def _add_single(self, run: Run, message: Any) -> bool:
+    def _add_single(self, group: SetGroup, message: Any) -> bool:
         if message[0] == SET:
-            return self._add_set(run, message)
-        return message[0] == DELETE and self._add_delete(run, message)
+            return self._add_set(group, message)
+        return message[0] == DELETE and self._add_delete(group, message)
 
-    def _add_delete(self, run: Run, message: Any) -> bool:
+    def _add_delete(self, group: SetGroup, message: Any) -> bool:
         """Like any request but a set, it must wait for the sets that their first owner may repeat."""
-        if len(message) != _DELETE_LENGTH or run.connection in self._key_order.sets:
+        if len(message) != _DELETE_LENGTH or group.connection in self._key_order.sets:
             return False
         _, rid, key, level, timeout_ms, flags, condition, context, operation_id = message
         as_set = (SET, rid, key, 0, b"", level, timeout_ms, 0, flags, condition, context, operation_id)
-        if flags or not self._add_set(run, as_set):
+        if flags or not self._add_set(group, as_set):
             return False
-        item = run.items[-1]
+        item = group.items[-1]
         item.held = self._store.peek(item.partition, item.key)
-        result = self._deletes.result_of(item.rule.route, item.partition, item.key, item.held, run.many_rid is None)
+        result = self._deletes.result_of(item.rule.route, item.partition, item.key, item.held, group.many_rid is None)
         if result is None:
             return False
         item.result = result
         item.is_delete = self._has_deletes = True
-        run.cost += 1
+        group.cost += 1
         return True
 
-    def _add_set(self, run: Run, message: Any) -> bool:
+    def _add_set(self, group: SetGroup, message: Any) -> bool:
         length = len(message)
         is_fill = length == FILL_LENGTH
         if length > _TAGS_AT + 1 and not is_fill:
@@ -338,10 +338,10 @@ class Runs:
         options = self._options_of((self._head, flags, level, timeout_ms), fields)
         if options is None or options.level != (_ONE if is_fill else _QUORUM):
             return False
-        if run.items and options.timeout_ms != run.timeout_ms:
+        if group.items and options.timeout_ms != group.timeout_ms:
             return False
-        run.check = not is_fill
-        run.timeout_ms = options.timeout_ms
+        group.check = not is_fill
+        group.timeout_ms = options.timeout_ms
 
         item = Item.__new__(Item)
         item.rid = rid
@@ -355,7 +355,7 @@ class Runs:
             ttl_ms if options.namespace is DEFAULTS and ttl_ms != NEVER_MS else options.namespace.lifetime_ms(ttl_ms)
         )
         item.operation_id = operation_id
-        if not self._place(run, item, options) or not self._is_first_attempt(item):
+        if not self._place(group, item, options) or not self._is_first_attempt(item):
             return False
         if self._proposed and item.key in self._proposed:
             return False
@@ -364,9 +364,9 @@ class Runs:
         if length > _TAGS_AT and message[_TAGS_AT] not in (None, []):
             item.flags |= TAGGED
             item.payload = pack_tags(message[_TAGS_AT]) + payload
-        run.items.append(item)
-        run.cost += 1 + (len(key) + len(item.payload)) // COST_UNIT_BYTES
-        return not is_fill or self._admit_fill(run, item, message)
+        group.items.append(item)
+        group.cost += 1 + (len(key) + len(item.payload)) // COST_UNIT_BYTES
+        return not is_fill or self._admit_fill(group, item, message)
 
     def _enter_namespace(self, key: Any) -> bool:
         """Set ``_head`` to the namespace prefix of a key. Return False unless the connection may write that key."""
@@ -402,7 +402,7 @@ class Runs:
         options.rules = self._rules[plan.level]
         return options
 
-    def _place(self, run: Run, item: Item, options: _SetOptions) -> bool:
+    def _place(self, group: SetGroup, item: Item, options: _SetOptions) -> bool:
         """Set an item's stored key, partition and rule. Return False unless this node coordinates it, as usual."""
         if self._head:
             item.key = options.stored_head + item.sent_key[len(self._head) :]
@@ -418,13 +418,13 @@ class Runs:
         rule = options.rules[route]
         if rule is None:
             return False
-        if rule.first and (run.many_rid is not None or not options.may_await_first or self._is_diverted(item)):
+        if rule.first and (group.many_rid is not None or not options.may_await_first or self._is_diverted(item)):
             return False
         if rule.awaits_all and not options.is_patient:
             return False
         item.rule = rule
-        if rule not in run.rules:
-            run.rules.append(rule)
+        if rule not in group.rules:
+            group.rules.append(rule)
         return True
 
     def _is_diverted(self, item: Item) -> bool:
@@ -443,28 +443,28 @@ class Runs:
             return True
         return not self._operations.recall(operation_id, item.key)
 
-    def _admit_fill(self, run: Run, item: Item, message: Any) -> bool:
-        if run.connection not in self._key_order.sets:
-            run.fill = self._fast_path.fills.admit(message, item.key, item.partition, item.rule.route, _ONE)
+    def _admit_fill(self, group: SetGroup, item: Item, message: Any) -> bool:
+        if group.connection not in self._key_order.sets:
+            group.fill = self._fast_path.fills.admit(message, item.key, item.partition, item.rule.route, _ONE)
         item.flags |= FILL
-        return run.fill is not None
+        return group.fill is not None
 
 
-def _deletes_a_written_key(runs: list[Run]) -> bool:
+def _deletes_a_written_key(groups: list[SetGroup]) -> bool:
     """Return whether an earlier write of the same input outdates the result of a delete."""
     written = set()
-    for run in runs:
-        for item in run.items:
+    for group in groups:
+        for item in group.items:
             if item.is_delete and item.key in written:
                 return True
             written.add(item.key)
     return False
 
 
-def _repeats_an_operation(runs: list[Run]) -> bool:
+def _repeats_an_operation(groups: list[SetGroup]) -> bool:
     seen = set()
-    for run in runs:
-        for item in run.items:
+    for group in groups:
+        for item in group.items:
             if item.operation_id is not None:
                 if item.operation_id in seen:
                     return True

@@ -4,12 +4,12 @@ from libc.stdint cimport int64_t
 from dynacache.core.node.direct.additions cimport Additions
 from dynacache.core.node.direct.first_writes cimport FirstWrites
 from dynacache.core.node.direct.flights cimport Flights, is_plain_acknowledgement
-from dynacache.core.node.direct.set_groups cimport Run, Runs
+from dynacache.core.node.direct.set_groups cimport SetGroup, SetGroups
 from dynacache.core.node.direct.updates cimport Updates, is_update
 from dynacache.core.node.direct.replica cimport DirectReplica, is_for_replica
 from dynacache.core.node.direct.relayed_requests cimport RelayedRequests
 
-cdef Py_ssize_t _FORWARD_LENGTH, _RUN_COST_LIMIT, CLOCK_AT, DIGEST_AT, REQUEST_ID_AT
+cdef Py_ssize_t _FORWARD_LENGTH, _GROUP_COST_LIMIT, CLOCK_AT, DIGEST_AT, REQUEST_ID_AT
 
 @cython.final
 cdef class DirectWrites:
@@ -26,7 +26,7 @@ cdef class DirectWrites:
     cdef tuple _other_work, _work_for_turns
     cdef RelayedRequests _relayed
     cdef DirectReplica _replica
-    cdef Runs _runs
+    cdef SetGroups _set_groups
     cdef bint _is_steady, _is_in_call, _is_current, _has_written
     cdef double _began_s, _until_s
 
@@ -39,7 +39,7 @@ cdef class DirectWrites:
     cpdef bint take_in_turn(self, connection, list messages) except -1
     cdef bint _begin_gathering(self) except -1
     cpdef send_gathered(self)
-    @cython.locals(run=Run, cost=int64_t)
+    @cython.locals(group=SetGroup, cost=int64_t)
     cdef int64_t _add_sets(self, connection, list messages, covers, int64_t room, double now_s) except -1
     cpdef Py_ssize_t take_from_peer(self, connection, peer, list messages, double now_s, wall_ms) except -1
     cdef bint _take_acknowledgement(self, connection, peer, message, double now_s, wall_ms) except -1

@@ -45,7 +45,7 @@ from dynacache.core.node.direct.promotion import PendingFlight
 from dynacache.core.node.direct.reads import DirectReads
 from dynacache.core.node.direct.relayed_requests import RelayedRequests
 from dynacache.core.node.direct.replica import DirectReplica, is_for_replica
-from dynacache.core.node.direct.set_groups import COST_UNIT_BYTES, Runs
+from dynacache.core.node.direct.set_groups import COST_UNIT_BYTES, SetGroups
 from dynacache.core.node.direct.updates import Relay, Updates, is_update
 from dynacache.core.runtime.ports import WriteLog
 from dynacache.types import Instant, NodeId
@@ -59,8 +59,8 @@ Under load a timer is nearly always due. This is too short to hide a pause.
 _FORWARD_LENGTH: Final = position(Forward, "requests") + 1
 _KINDS: Final = frozenset({SET, DELETE, WRITE_MANY, STAMP})
 _ANY_COST: Final = 1 << 31
-_RUN_COST_LIMIT: Final = GROUP_LIMIT_BYTES // COST_UNIT_BYTES
-"""A run travels in one message, so a larger one needs the groups of a turn."""
+_GROUP_COST_LIMIT: Final = GROUP_LIMIT_BYTES // COST_UNIT_BYTES
+"""A set group travels in one message, so a larger one needs the write groups of a turn."""
 
 
 class DirectWrites:
@@ -102,7 +102,7 @@ class DirectWrites:
         self._jobs = context.jobs
         self._replica = replica
         self._slot_queues = slot_queues
-        self._runs = Runs(fast_path)
+        self._set_groups = SetGroups(fast_path)
         self.flights = Flights(fast_path.writer, reads.key_order)
         self.additions = Additions(dispatcher.updater, dispatcher.lateness, self.flights, self._may_add)
         self.first_writes = FirstWrites(dispatcher, self.additions, slot_queues)
@@ -240,20 +240,20 @@ class DirectWrites:
         room: int,
         now_s: float,
     ) -> int:
-        runs = self._runs.runs_of(connection, messages, covers, now_s) if self._is_steady else None
-        if runs is None:
+        groups = self._set_groups.groups_of(connection, messages, covers, now_s) if self._is_steady else None
+        if groups is None:
             return 0
         cost = 0
-        for run in runs:
-            if run.cost > _RUN_COST_LIMIT:
+        for group in groups:
+            if group.cost > _GROUP_COST_LIMIT:
                 return 0
-            cost += run.cost
+            cost += group.cost
         if not 0 < cost <= room:
             return 0
-        if self._runs.wants_time:
+        if self._set_groups.wants_time:
             self._turn.effects.send(connection, (TIME, 0, int(now_s * 1000)))
-        for run in runs:
-            self.flights.add(run, now_s)
+        for group in groups:
+            self.flights.add(group, now_s)
         return cost
 
     def take_from_peer(
@@ -382,7 +382,7 @@ class DirectWrites:
         self._is_steady = self._has_steady_state()
         self._digest = self._cluster.digest
         self._replica.renew()
-        self._runs.renew()
+        self._set_groups.renew()
 
     def _has_steady_state(self) -> bool:
         has_room = 2 * len(self._in_flight.pending) < self._in_flight.settings.pending_limit

@@ -38,7 +38,7 @@ class Orphans:
     awaited: Callable[[], Iterable[RequestId]]
     """The requests for which a connection waits or holds buffer memory."""
     hand_over_first_writes: Callable[[], None] = attrs.field(init=False)
-    """Turns claims into ballots (``direct.first_writes``). ``Node`` sets it."""
+    """Turns direct adds into ballots (``direct.first_writes``). ``Node`` sets it."""
     _suspects: set[RequestId | Ballot] = attrs.field(factory=set, init=False)
     _has_new_bug: bool = attrs.field(default=False, init=False)
 

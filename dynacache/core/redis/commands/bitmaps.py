@@ -14,7 +14,7 @@ from dynacache.core.redis.commands.bulk import mapped
 from dynacache.core.redis.commands.common import SEVERAL_KEYS, overwrite, string_cost, string_length
 from dynacache.core.redis.commands.substrings import substring
 from dynacache.core.redis.commands.whole_strings import fetch_string, read
-from dynacache.core.redis.plans import Ask, Plan, Script, run
+from dynacache.core.redis.plans import Ask, Plan, Steps, run
 from dynacache.core.redis.replies import CommandError
 from dynacache.core.redis.table import READ, SHORT_READ, WRITE, Group, KeyRange
 
@@ -62,7 +62,7 @@ def _setbit(client: Caller, key: bytes, offset: bytes, bit: bytes) -> Ask:
     if bit not in (b"0", b"1"):
         raise CommandError("ERR bit is not an integer or out of range")
 
-    def rewrite() -> Script[int | None]:
+    def rewrite() -> Steps[int | None]:
         operation = FieldOperation(name=b"SET", is_signed=False, width=1, offset=position, operand=int(bit))
         (old_bit,) = yield from _apply_to_string(client, key, [operation])
         return old_bit
@@ -182,7 +182,7 @@ def _find_bit(value: bytes | None, bit: int, bounds: _Range, *, has_end: bool) -
 
 
 @command("BITOP", -4, WRITE, keys=KeyRange(first=2, last=-1), note=f"{SEVERAL_KEYS} The result is a string.")
-def _bitop(client: Caller, name: bytes, target: bytes, *keys: bytes) -> Script[int]:
+def _bitop(client: Caller, name: bytes, target: bytes, *keys: bytes) -> Steps[int]:
     name = one_of(name, *_OPERATORS, b"NOT")
     target = client.key(target)
     if name == b"NOT" and len(keys) > 1:
@@ -228,7 +228,7 @@ def _read_fields(client: Caller, key: bytes, operations: Sequence[FieldOperation
     return substring(client, key, start, stop).then(lambda part: [operation.read(part) for operation in shifted])
 
 
-def _apply_to_string(client: Caller, key: bytes, operations: Sequence[FieldOperation]) -> Script[list[int | None]]:
+def _apply_to_string(client: Caller, key: bytes, operations: Sequence[FieldOperation]) -> Steps[list[int | None]]:
     """Read a key as a string, run the operations on it, and write it back if needed. Return their replies."""
     written_length = max((operation.end_bytes for operation in operations if operation.writes), default=0)
     entry, old = yield from fetch_string(client, key)

@@ -10,7 +10,7 @@ from dynacache.core.redis import native
 from dynacache.core.redis.arguments import integer, one_of, syntax_error, wrong_count
 from dynacache.core.redis.client import Caller, Client
 from dynacache.core.redis.mapping import DATABASES, namespace_of_database
-from dynacache.core.redis.plans import Script
+from dynacache.core.redis.plans import Steps
 from dynacache.core.redis.replies import OK, CommandError, Reply, Text, shown
 from dynacache.core.redis.table import NO_KEYS, Group
 from dynacache.errors import PermissionDenied
@@ -70,14 +70,14 @@ def _echo(_: Caller, message: bytes) -> bytes:
 
 
 @command("QUIT", -1, _ALWAYS_ALLOWED)
-def _quit(client: Client, *_: bytes) -> Script[str]:
+def _quit(client: Client, *_: bytes) -> Steps[str]:
     yield native.barrier()
     client.is_closing = True
     return OK
 
 
 @command("RESET", 1, _ALWAYS_ALLOWED)
-def _reset(client: Client) -> Script[str]:
+def _reset(client: Client) -> Steps[str]:
     yield native.barrier()
     host = client.shared.host
     if not client.is_cluster:
@@ -115,7 +115,7 @@ def _log_in(client: Client, password: bytes) -> None:
 @command(
     "AUTH", -2, "no_auth no_multi", note="The password is a token or the cluster secret. The user name is ignored."
 )
-def _auth(client: Client, *credentials: bytes) -> Script[str]:
+def _auth(client: Client, *credentials: bytes) -> Steps[str]:
     yield native.barrier()
     *user, password = credentials
     if len(user) > 1:
@@ -151,7 +151,7 @@ def _hello_options(rest: Sequence[bytes]) -> _HelloOptions:
 
 
 @command("HELLO", -1, "no_auth no_multi")
-def _hello(client: Client, version: bytes | None = None, *rest: bytes) -> Script[dict[bytes, Reply]]:
+def _hello(client: Client, version: bytes | None = None, *rest: bytes) -> Steps[dict[bytes, Reply]]:
     yield native.barrier()
     protocol = client.protocol
     if version is not None:

@@ -13,7 +13,7 @@ from dynacache.core.redis.commands.expiry import ttl_ms_of
 from dynacache.core.redis.commands.whole_collections import COPY_OPERATIONS, read_items, write_items
 from dynacache.core.redis.dumps import Dump, bad_format, decode_dump, encode_dump, unseal
 from dynacache.core.redis.native import Entry
-from dynacache.core.redis.plans import Cost, Script
+from dynacache.core.redis.plans import Cost, Steps
 from dynacache.core.redis.replies import OK, CommandError, slices_of
 from dynacache.core.redis.table import READ, WRITE, Group
 from dynacache.errors import InvalidRequest
@@ -26,7 +26,7 @@ _COPIES: Final = 6
 
 
 @command("DUMP", 2, READ, note="The payload has [dynacache's own format](redis.md#imports).")
-def _dump(client: Caller, key: bytes) -> Script[bytes | None]:
+def _dump(client: Caller, key: bytes) -> Steps[bytes | None]:
     key = client.key(key)
     entry: Entry = yield native.fetch(key, with_value=True)
     if not entry.found:
@@ -47,7 +47,7 @@ def _dump(client: Caller, key: bytes) -> Script[bytes | None]:
     f"{WRITE} bulk",
     note="Refuses a payload from Redis. `IDLETIME` and `FREQ` have no effect.",
 )
-def _restore(client: Caller, key: bytes, ttl: bytes, payload: bytes, *rest: bytes) -> Script[str]:
+def _restore(client: Caller, key: bytes, ttl: bytes, payload: bytes, *rest: bytes) -> Steps[str]:
     key = client.key(key)
     given = _parse_options(rest)
     ttl_ms = _parse_ttl(client, ttl, is_absolute=b"ABSTTL" in given)
@@ -92,7 +92,7 @@ def _parse_ttl(client: Caller, ttl: bytes, *, is_absolute: bool) -> int | None:
     return ttl_ms_of(client, ttl, unit=b"PXAT" if is_absolute else b"PX", name="restore") or None
 
 
-def _check(dump: Dump) -> Script[None]:
+def _check(dump: Dump) -> Steps[None]:
     """Refuse content that no key can have, before anything is changed."""
     try:
         if dump.tags:
@@ -105,7 +105,7 @@ def _check(dump: Dump) -> Script[None]:
         raise bad_format(error) from None
 
 
-def _check_collection(dump: Dump) -> Script[None]:
+def _check_collection(dump: Dump) -> Steps[None]:
     operations = COPY_OPERATIONS.get(dump.type_code)
     if operations is None:
         raise bad_format(f"the type {dump.type_code} is unknown")

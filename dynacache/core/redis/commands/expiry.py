@@ -10,7 +10,7 @@ from dynacache.core.redis import native
 from dynacache.core.redis.arguments import INTEGER_MAX, INTEGER_MIN, integer
 from dynacache.core.redis.client import Caller
 from dynacache.core.redis.native import Entry
-from dynacache.core.redis.plans import Ask, Plan, Script
+from dynacache.core.redis.plans import Ask, Plan, Steps
 from dynacache.core.redis.replies import CommandError, shown
 from dynacache.core.redis.table import SHORT_READ, WRITE, Group
 
@@ -67,7 +67,7 @@ def _parse_conditions(options: Sequence[bytes]) -> set[bytes]:
     return conditions
 
 
-def _expire_if(key: bytes, conditions: set[bytes], *, ttl_ms: int, expire_ms: int) -> Script[int]:
+def _expire_if(key: bytes, conditions: set[bytes], *, ttl_ms: int, expire_ms: int) -> Steps[int]:
     """Set a key's TTL if its current expiry meets all conditions. ``expire_ms`` is the new expiry."""
     entry: Entry = yield native.fetch(key)
     if not entry.found:
@@ -86,7 +86,7 @@ def _expire_if(key: bytes, conditions: set[bytes], *, ttl_ms: int, expire_ms: in
 
 
 @command("PERSIST", 2, _TTL_ONLY)
-def _persist(client: Caller, key: bytes) -> Script[int]:
+def _persist(client: Caller, key: bytes) -> Steps[int]:
     return _expire_if(client.key(key), {b"XX"}, ttl_ms=NEVER_MS, expire_ms=0)
 
 

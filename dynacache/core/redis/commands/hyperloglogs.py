@@ -8,7 +8,7 @@ from dynacache.core.redis import native
 from dynacache.core.redis.client import Caller
 from dynacache.core.redis.commands.bulk import call_in_parts
 from dynacache.core.redis.mapping import stored_member
-from dynacache.core.redis.plans import Cost, Plan, Script, converted, gather
+from dynacache.core.redis.plans import Cost, Plan, Steps, converted, gather
 from dynacache.core.redis.replies import OK
 from dynacache.core.redis.table import ALL_KEYS, SHORT_READ, WRITE, Group
 
@@ -17,7 +17,7 @@ command = Group("HyperLogLogs")
 _KEYS_PER_ROUND: Final = 16
 
 
-def _union(client: Caller, keys: Sequence[bytes]) -> Script[list[Any]]:
+def _union(client: Caller, keys: Sequence[bytes]) -> Steps[list[Any]]:
     """Read and merge HyperLogLogs. Return the result as ``[block number, registers, ...]``."""
     qualified = [client.key(key) for key in dict.fromkeys(keys)]
     blocks: list[Any] = []
@@ -46,7 +46,7 @@ def _pfcount(client: Caller, *keys: bytes) -> Plan:
 
 
 @command("PFMERGE", -2, WRITE, keys=ALL_KEYS, note="An empty result creates no key.")
-def _pfmerge(client: Caller, target: bytes, *keys: bytes) -> Script[str]:
+def _pfmerge(client: Caller, target: bytes, *keys: bytes) -> Steps[str]:
     target = client.key(target)
     blocks = yield from _union(client, keys)
     yield native.call(target, "hyperloglog.merge_in", blocks)

@@ -21,7 +21,7 @@ from dynacache.common.wire.patterns import literal_prefix
 from dynacache.common.wire.positions import SCANNED_CURSOR_AT, SCANNED_KEYS_AT
 from dynacache.common.wire.requests import build
 from dynacache.core.redis.client import Client
-from dynacache.core.redis.plans import Ask, Script
+from dynacache.core.redis.plans import Ask, Steps
 
 
 class Page(NamedTuple):
@@ -55,7 +55,7 @@ class KeyPages:
     """In rising order. Outside the cluster port, these are all partitions of the namespace."""
     pattern: bytes | None = None
 
-    def read(self, cursor: bytes, count: int) -> Script[Page]:
+    def read(self, cursor: bytes, count: int) -> Steps[Page]:
         """Read the page at a native cursor, or with an empty one the first page."""
         if self.pattern == b"":  # matches only the empty key, which cannot exist
             return Page(_LAST_CURSOR, [])
@@ -72,7 +72,7 @@ class KeyPages:
             page = Page(page.cursor, [key for key in page.keys if partition_of(key) in covered])
         return Page(page.cursor and self.align(page.cursor), page.keys)
 
-    def count(self) -> Script[int]:
+    def count(self) -> Steps[int]:
         """Return the number of keys. The nodes list them only where they cannot count them."""
         if not self.partitions:
             return 0
@@ -84,7 +84,7 @@ class KeyPages:
             if not cursor:
                 return total
 
-    def _count_page(self, cursor: bytes) -> Script[tuple[bytes, int]]:
+    def _count_page(self, cursor: bytes) -> Steps[tuple[bytes, int]]:
         """Return the next cursor, and the number of keys before it."""
         if not self.client.is_cluster:
             reply = yield self._ask(cursor, PAGE_LIMIT_COUNT, listed=None, flags=FLAG_COUNT)
@@ -104,19 +104,19 @@ class KeyPages:
         is_inside = bool(cursor) and self.partitions[at] == partition_at(cursor)
         return cursor if is_inside else pack_cursor(self.partitions[at])
 
-    def _read_anywhere(self, cursor: bytes, count: int) -> Script[Page]:
+    def _read_anywhere(self, cursor: bytes, count: int) -> Steps[Page]:
         """Read consecutive partitions, whichever nodes have them."""
         reply = yield self._ask(cursor, count, listed=None)
         return Page(reply[SCANNED_CURSOR_AT], list(reply[SCANNED_KEYS_AT]))
 
-    def _read_locally(self, cursor: bytes, count: int) -> Script[Page | None]:
+    def _read_locally(self, cursor: bytes, count: int) -> Steps[Page | None]:
         """Read from this node's replicas. Return None if it has no up-to-date replica of the cursor's partition."""
         pages = yield from self._local_pages(cursor, count)
         if not pages:
             return None
         return Page(pages[-1].cursor, [key for page in pages for key in page.keys])
 
-    def _local_pages(self, cursor: bytes, count: int, flags: int = 0) -> Script[list[PartitionPage]]:
+    def _local_pages(self, cursor: bytes, count: int, flags: int = 0) -> Steps[list[PartitionPage]]:
         """Return the pages from a cursor on, as far as this node has up-to-date replicas."""
         at = bisect_left(self.partitions, partition_at(cursor))
         listed = list(self.partitions[at : at + PARTITIONS_LIMIT])

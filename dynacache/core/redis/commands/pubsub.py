@@ -19,7 +19,7 @@ from dynacache.common.wire.patterns import compile_pattern
 from dynacache.common.wire.requests import build
 from dynacache.core.redis import native
 from dynacache.core.redis.client import Caller, Client
-from dynacache.core.redis.plans import Deferred, Plan, Script
+from dynacache.core.redis.plans import Deferred, Plan, Steps
 from dynacache.core.redis.replies import CommandError, Push, Several
 from dynacache.core.redis.table import NO_KEYS, Group
 
@@ -45,7 +45,7 @@ class _Kind(enum.Enum):
 
 @command("PUBLISH", 3, "pubsub in_program", is_shard=False, note=_PUBLISH_NOTE)
 @command("SPUBLISH", 3, "pubsub in_program", is_shard=True, note=_PUBLISH_NOTE)
-def _publish(client: Caller, name: bytes, message: bytes, *, is_shard: bool) -> Script[int]:
+def _publish(client: Caller, name: bytes, message: bytes, *, is_shard: bool) -> Steps[int]:
     channel = client.key(channel_of(name, is_shard=is_shard), client.namespace_of_channels)
     receivers: int = yield native.send(native.publish(channel, message))
     return receivers
@@ -61,7 +61,7 @@ def _subscription(client: Client, *names: bytes, kind: _Kind, is_adding: bool) -
     def change() -> Plan:
         return _change_subscriptions(client, names, kind=kind, is_adding=is_adding)
 
-    def change_after_earlier_commands() -> Script[Plan]:
+    def change_after_earlier_commands() -> Steps[Plan]:
         yield native.barrier()
         return change()
 

@@ -26,7 +26,7 @@ from dynacache.core.redis.client import Client
 from dynacache.core.redis.commands.key_pages import KeyPages, Page, covered_partitions, partition_at
 from dynacache.core.redis.commands.keys import type_name
 from dynacache.core.redis.misescaped import listed_names
-from dynacache.core.redis.plans import Script, gather
+from dynacache.core.redis.plans import Steps, gather
 from dynacache.core.redis.replies import CommandError, Reply
 from dynacache.core.redis.table import NO_KEYS, READ, Group
 from dynacache.core.runtime.costs import SCANNED_KEY_BYTES
@@ -75,7 +75,7 @@ def parse_options(cursor: bytes, rest: Sequence[bytes], *extra_names: bytes) -> 
 
 def _read_pages(
     pages: KeyPages, cursor: bytes, *, count: int, stop_partition: int, may_split: bool = False
-) -> Script[Page]:
+) -> Steps[Page]:
     """Join pages until the cursor has reached ``stop_partition``, or with ``may_split`` until they are large."""
     found: list[bytes] = []
     size_bytes = 0
@@ -102,7 +102,7 @@ def _listed_bytes(keys: list[bytes]) -> int:
     READ,
     note=f"A page holds whole partitions, up to about 256 KiB of keys, so it can exceed `COUNT`. {_OWN_SLOTS}",
 )
-def _scan(client: Client, cursor: bytes, *rest: bytes) -> Script[Reply]:
+def _scan(client: Client, cursor: bytes, *rest: bytes) -> Steps[Reply]:
     options = parse_options(cursor, rest, b"TYPE")
     partitions = client.shared.host.partitions(client.namespace)
     saved_id, index = divmod(options.cursor, MAX_PARTITION_COUNT)
@@ -174,14 +174,14 @@ def _save_partitions(client: Client, cursor: int, partitions: Sequence[int]) -> 
         del saved[oldest]
 
 
-def keys_of_type(keys: list[bytes], name: bytes) -> Script[list[bytes]]:
+def keys_of_type(keys: list[bytes], name: bytes) -> Steps[list[bytes]]:
     """Return the qualified keys for which ``TYPE`` gives this name."""
     entries = yield gather([native.fetch(key) for key in keys])
     return [key for key, entry in zip(keys, entries, strict=True) if type_name(entry).encode() == name]
 
 
 @command("KEYS", 2, READ, note=_OWN_SLOTS)
-def _keys(client: Client, pattern: bytes) -> Script[list[bytes]]:
+def _keys(client: Client, pattern: bytes) -> Steps[list[bytes]]:
     pages = KeyPages(client, covered_partitions(client), pattern)
     stop_partition = client.shared.host.partitions(client.namespace).stop
     page = yield from _read_pages(pages, b"", count=PAGE_LIMIT_COUNT, stop_partition=stop_partition)
@@ -189,12 +189,12 @@ def _keys(client: Client, pattern: bytes) -> Script[list[bytes]]:
 
 
 @command("DBSIZE", 1, READ, note=f"Scans while invalidated keys are being removed. {_OWN_SLOTS}")
-def _dbsize(client: Client) -> Script[int]:
+def _dbsize(client: Client) -> Steps[int]:
     return KeyPages(client, covered_partitions(client)).count()
 
 
 @command("RANDOMKEY", 1, READ, note=f"Not uniform. {_OWN_SLOTS}")
-def _randomkey(client: Client) -> Script[bytes | None]:
+def _randomkey(client: Client) -> Steps[bytes | None]:
     pages = KeyPages(client, covered_partitions(client))
     if not pages.partitions:
         return None
@@ -206,7 +206,7 @@ def _randomkey(client: Client) -> Script[bytes | None]:
     return client.random.choice(listed_names(client, keys))
 
 
-def _next_keys(pages: KeyPages, cursor: bytes) -> Script[list[bytes]]:
+def _next_keys(pages: KeyPages, cursor: bytes) -> Steps[list[bytes]]:
     """Return the keys of the first page after a cursor that has any."""
     while True:
         page = yield from pages.read(cursor, count=100)
@@ -216,7 +216,7 @@ def _next_keys(pages: KeyPages, cursor: bytes) -> Script[list[bytes]]:
 
 
 @cluster_command("CLUSTER|COUNTKEYSINSLOT", 3, f"{READ} cluster", note=_SCANS_PARTITION)
-def _count_keys_in_slot(client: Client, argument: bytes) -> Script[int]:
+def _count_keys_in_slot(client: Client, argument: bytes) -> Steps[int]:
     slot = integer(argument)
     pages = _pages_of_slot(client, slot)
     cursor = b""
@@ -229,7 +229,7 @@ def _count_keys_in_slot(client: Client, argument: bytes) -> Script[int]:
 
 
 @cluster_command("CLUSTER|GETKEYSINSLOT", 4, f"{READ} cluster", note=_SCANS_PARTITION)
-def _get_keys_in_slot(client: Client, *arguments: bytes) -> Script[list[bytes]]:
+def _get_keys_in_slot(client: Client, *arguments: bytes) -> Steps[list[bytes]]:
     slot, count = map(integer, arguments)
     if count < 0:
         raise CommandError("ERR Invalid number of keys")

@@ -13,8 +13,8 @@ from dynacache.common.placement.partitions import MAX_PARTITION_COUNT
 from dynacache.common.wire.cursors import PAGE_LIMIT_COUNT
 from dynacache.core.coordinator.transaction.programs import KeyPage, KeyQuery
 from dynacache.core.redis.commands.scans import keys_of_type, parse_options
-from dynacache.core.redis.plans import Cost, Script
-from dynacache.core.redis.programs import Program
+from dynacache.core.redis.plans import Cost, Steps
+from dynacache.core.redis.programs import ProgramAttempt
 from dynacache.core.redis.replies import Reply
 
 _LEAST_COUNT: Final = 256
@@ -26,7 +26,7 @@ _CURSOR_IDS: Final = 2**30
 """Keeps a cursor within the 14 digits that Lua prints of a number."""
 
 
-def keys(program: Program, pattern: bytes) -> Script[list[bytes]]:
+def keys(program: ProgramAttempt, pattern: bytes) -> Steps[list[bytes]]:
     """Answer ``KEYS``."""
     found: list[bytes] = []
     after = b""
@@ -38,7 +38,7 @@ def keys(program: Program, pattern: bytes) -> Script[list[bytes]]:
             return found
 
 
-def scan(program: Program, cursor: bytes, *rest: bytes) -> Script[Reply]:
+def scan(program: ProgramAttempt, cursor: bytes, *rest: bytes) -> Steps[Reply]:
     """Answer ``SCAN``."""
     options = parse_options(cursor, rest, b"TYPE")
     pattern = b"*" if options.pattern is None else options.pattern
@@ -52,7 +52,7 @@ def scan(program: Program, cursor: bytes, *rest: bytes) -> Script[Reply]:
     return [b"%d" % next_cursor, found]
 
 
-def _read_page(program: Program, pattern: bytes, after: bytes, count: int) -> Script[KeyPage]:
+def _read_page(program: ProgramAttempt, pattern: bytes, after: bytes, count: int) -> Steps[KeyPage]:
     if not pattern:  # matches only the empty key, which cannot exist
         return KeyPage(keys=[], last=b"", examined=0)
     page = program.scope.list_keys(KeyQuery(program.namespace, pattern, after, count))
@@ -60,12 +60,12 @@ def _read_page(program: Program, pattern: bytes, after: bytes, count: int) -> Sc
     return page
 
 
-def _cursors(program: Program) -> dict[tuple[str, int], bytes]:
+def _cursors(program: ProgramAttempt) -> dict[tuple[str, int], bytes]:
     cursors: dict[tuple[str, int], bytes] = program.state.setdefault("cursors", {})
     return cursors
 
 
-def _save_cursor(program: Program, last_key: bytes) -> int:
+def _save_cursor(program: ProgramAttempt, last_key: bytes) -> int:
     """Return a new cursor. Outside a script it means the start of the database."""
     cursors = _cursors(program)
     cursor = program.random.randrange(1, _CURSOR_IDS) * MAX_PARTITION_COUNT

@@ -20,8 +20,8 @@ from dynacache.core.redis.commands import script_scans
 from dynacache.core.redis.lua.budget import MEMORY_LIMIT_BYTES, Budget, LimitExceeded, MemoryExceeded
 from dynacache.core.redis.lua.scripts import Scripts
 from dynacache.core.redis.lua.sources import Source
-from dynacache.core.redis.plans import Ask, Script, gather
-from dynacache.core.redis.programs import SCRIPT_HANDLERS, Abandoned, Program
+from dynacache.core.redis.plans import Ask, Steps, gather
+from dynacache.core.redis.programs import SCRIPT_HANDLERS, Abandoned, ProgramAttempt
 from dynacache.core.redis.replies import OK, CommandError, Reply
 from dynacache.core.redis.table import NO_KEYS, RESOLVERS, Group
 
@@ -48,7 +48,7 @@ def _key_count(numkeys: bytes, rest: Sequence[bytes]) -> int:
 
 @command("EVAL EVALSHA", -3, "program", is_read_only=False, numkeys_at=2, note=_NOTE)
 @command("EVAL_RO EVALSHA_RO", -3, "program", is_read_only=True, numkeys_at=2, note=_NOTE)
-def _eval(program: Program, text: bytes, numkeys: bytes, *rest: bytes, is_read_only: bool) -> Reply:
+def _eval(program: ProgramAttempt, text: bytes, numkeys: bytes, *rest: bytes, is_read_only: bool) -> Reply:
     key_count = _key_count(numkeys, rest)
     script = Source(text)
     is_read_only = script.is_read_only(by_command=is_read_only)
@@ -64,7 +64,7 @@ def _eval(program: Program, text: bytes, numkeys: bytes, *rest: bytes, is_read_o
 
 
 def _run_script(
-    program: Program, script: Source, *, keys: Sequence[bytes], arguments: Sequence[bytes], is_read_only: bool
+    program: ProgramAttempt, script: Source, *, keys: Sequence[bytes], arguments: Sequence[bytes], is_read_only: bool
 ) -> Reply:
     """Run a script with the memory that is free. If that is too little, restart the program with twice as much."""
     scripts: Scripts = program.state["scripts"]
@@ -93,7 +93,7 @@ def _find_in_cluster(sha: bytes) -> Ask:
     return native.send(build(SCRIPT, action="find", argument=sha.lower()))
 
 
-def _resolve_sha(client: Client, words: Sequence[bytes]) -> Script[Sequence[bytes]]:
+def _resolve_sha(client: Client, words: Sequence[bytes]) -> Steps[Sequence[bytes]]:
     """Turn the words of ``EVALSHA`` into those of ``EVAL``."""
     name, sha, numkeys, *rest = words
     if len(sha) != _SHA_LENGTH:
@@ -121,7 +121,7 @@ def _load(client: Client, text: bytes) -> Ask:
 
 
 @command("SCRIPT|EXISTS", -3)
-def _exists(client: Client, *shas: bytes) -> Script[list[bool]]:
+def _exists(client: Client, *shas: bytes) -> Steps[list[bool]]:
     scripts = client.shared.host.scripts()
     found = {sha: scripts.find(sha.lower()) is not None for sha in shas if len(sha) == _SHA_LENGTH}
     missing = [sha for sha, is_found in found.items() if not is_found]
@@ -133,7 +133,7 @@ def _exists(client: Client, *shas: bytes) -> Script[list[bool]]:
 
 
 @command("SCRIPT|FLUSH", -2, note="A node that is unreachable keeps its scripts.")
-def _flush(client: Client, mode: bytes = b"SYNC", *extra: bytes) -> Script[str]:
+def _flush(client: Client, mode: bytes = b"SYNC", *extra: bytes) -> Steps[str]:
     if extra or mode.upper() not in (b"SYNC", b"ASYNC"):
         raise CommandError("ERR SCRIPT FLUSH only support SYNC|ASYNC option")
     yield native.send(build(SCRIPT, action="flush"))

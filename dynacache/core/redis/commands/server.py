@@ -13,7 +13,7 @@ from dynacache.core.redis.arguments import integer, one_of, syntax_error
 from dynacache.core.redis.client import Caller, Client
 from dynacache.core.redis.descriptions import describe, families, named_keys
 from dynacache.core.redis.mapping import DATABASES, namespace_of_database
-from dynacache.core.redis.plans import Ask, Script
+from dynacache.core.redis.plans import Ask, Steps
 from dynacache.core.redis.replies import OK, CommandError, Encoded, Reply, Text, encode, shown
 from dynacache.core.redis.statistics import command_statistics
 from dynacache.core.redis.table import COMMANDS, NO_KEYS, WRITE, Group
@@ -35,7 +35,7 @@ _NOTIFY_REFUSED: Final = f"ERR CONFIG SET failed (possibly related to argument '
     all_databases=True,
     note="Flushes databases 0 to 15 and the selected namespace, but no other. On the cluster port, like `FLUSHDB`.",
 )
-def _flush(client: Client, mode: bytes = b"SYNC", *extra: bytes, all_databases: bool = False) -> Script[str]:
+def _flush(client: Client, mode: bytes = b"SYNC", *extra: bytes, all_databases: bool = False) -> Steps[str]:
     if extra:
         raise syntax_error()
     one_of(mode, b"SYNC", b"ASYNC")
@@ -106,7 +106,7 @@ def _config_get(client: Client, *patterns: bytes) -> dict[bytes, bytes]:
 @command(
     "CONFIG|SET", -4, note=f"Only [`{_NOTIFY}`](../guides/pubsub.md#keyspace-notifications), for the whole cluster."
 )
-def _config_set(client: Client, *words: bytes) -> Script[str]:
+def _config_set(client: Client, *words: bytes) -> Steps[str]:
     if len(words) % 2:
         raise syntax_error()
     for name in words[::2]:
@@ -173,7 +173,7 @@ def _role(_: Client) -> list[Reply]:
     note="Returns at once how many further nodes the write level waits for: with three replicas, 1 at `quorum` and 2 at"
     " `all`.",
 )
-def _wait(client: Client, replicas: bytes, timeout_ms: bytes) -> Script[int]:
+def _wait(client: Client, replicas: bytes, timeout_ms: bytes) -> Steps[int]:
     integer(replicas)  # checked but unused
     if integer(timeout_ms, "ERR timeout is not an integer or out of range") < 0:
         raise CommandError("ERR timeout is negative")

@@ -15,7 +15,7 @@ from dynacache.core.redis.commands.common import SEVERAL_KEYS, reply_cost
 from dynacache.core.redis.commands.hashes import get_field
 from dynacache.core.redis.mapping import element_bytes, member_bytes, stored_element
 from dynacache.core.redis.native import Entry
-from dynacache.core.redis.plans import Ask, Cost, Script, each, or_none
+from dynacache.core.redis.plans import Ask, Cost, Steps, each, or_none
 from dynacache.core.redis.replies import WRONG_TYPE, CommandError, Reply, slices_of
 from dynacache.core.redis.table import READ, WRITE, Group
 
@@ -72,7 +72,7 @@ def _parse_options(arguments: Sequence[bytes], *, may_store: bool) -> _SortOptio
 
 @command("SORT", -2, f"{WRITE} other_keys", may_store=True, note=_NOTE)
 @command("SORT_RO", -2, f"{READ} other_keys", may_store=False, note=_NOTE)
-def _sort(client: Caller, key: bytes, *rest: bytes, may_store: bool) -> Script[Reply]:
+def _sort(client: Caller, key: bytes, *rest: bytes, may_store: bool) -> Steps[Reply]:
     options = _parse_options(rest, may_store=may_store)
     key = client.key(key)
     entry: Entry = yield native.fetch(key)
@@ -105,7 +105,7 @@ def _ascending_limit(options: _SortOptions) -> slice:
     return slice(0 if stop is None else -stop, -start or None)
 
 
-def _read_elements(key: bytes, entry: Entry, indexes: slice, extra_columns: int) -> Script[list[bytes]]:
+def _read_elements(key: bytes, entry: Entry, indexes: slice, extra_columns: int) -> Steps[list[bytes]]:
     """Read a slice of a list or sorted set, or all of a set. Each element gets memory for an index and a weight."""
     read = entry.part(len(range(entry.members)[indexes]))
     yield reading_cost([read], read.memory_bytes(per_member=(2 + extra_columns) * LISTED_BYTES + 24))
@@ -124,7 +124,7 @@ def _read_elements(key: bytes, entry: Entry, indexes: slice, extra_columns: int)
     return []
 
 
-def _sort_by_weight(client: Caller, elements: list[bytes], options: _SortOptions) -> Script[list[bytes]]:
+def _sort_by_weight(client: Caller, elements: list[bytes], options: _SortOptions) -> Steps[list[bytes]]:
     """Sort elements in ascending order of their weights. The elements themselves break ties."""
     weights: Sequence[bytes | float | None]
     weights = yield from _look_up(client, options.by_pattern or _ELEMENT_ITSELF, elements)
@@ -146,7 +146,7 @@ def _number_weight(weight: bytes | None) -> float:
     return double(weight or b"0", _NOT_NUMBERS)
 
 
-def _look_up_all(client: Caller, patterns: list[bytes], elements: list[bytes]) -> Script[list[bytes | None]]:
+def _look_up_all(client: Caller, patterns: list[bytes], elements: list[bytes]) -> Steps[list[bytes | None]]:
     """Return the value of every pattern for the first element, then for the second, and so on."""
     columns = []
     size_bytes = 0
@@ -159,7 +159,7 @@ def _look_up_all(client: Caller, patterns: list[bytes], elements: list[bytes]) -
     return list(chain.from_iterable(rows))
 
 
-def _look_up(client: Caller, pattern: bytes, elements: Sequence[bytes]) -> Script[list[bytes | None]]:
+def _look_up(client: Caller, pattern: bytes, elements: Sequence[bytes]) -> Steps[list[bytes | None]]:
     """Return the value that a pattern such as ``weight_*`` or ``user_*->name`` names for each element."""
     if pattern == _ELEMENT_ITSELF:
         return list(elements)

@@ -18,7 +18,7 @@ from dynacache.core.redis import native
 from dynacache.core.redis.arguments import integer, one_of, syntax_error
 from dynacache.core.redis.client import Client, Queued
 from dynacache.core.redis.execution import plan_of
-from dynacache.core.redis.plans import Request, Script, Sleep
+from dynacache.core.redis.plans import Request, Sleep, Steps
 from dynacache.core.redis.replies import OK, CommandError, Push, Reply, Unordered, shown
 from dynacache.core.redis.table import NO_KEYS, READ, WRITE, Group, lookup
 from dynacache.core.redis.tracking.table import Awaited, Options, Tracking, plain_key
@@ -33,7 +33,7 @@ _SEE: Final = "See [Client tracking](redis.md#client-tracking)."
 
 
 @command("CLIENT|TRACKING", -3, "no_multi", note=_SEE)
-def _tracking(client: Client, switch: bytes, *rest: bytes) -> Script[str]:
+def _tracking(client: Client, switch: bytes, *rest: bytes) -> Steps[str]:
     yield native.barrier()
     options = _parse_options(rest, client.tracking.options.prefixes if client.tracking else ())
     if one_of(switch, b"ON", b"OFF") == b"OFF":

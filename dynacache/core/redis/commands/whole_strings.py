@@ -11,7 +11,7 @@ from dynacache.core.redis import native
 from dynacache.core.redis.client import Caller
 from dynacache.core.redis.commands.common import string_cost, string_length
 from dynacache.core.redis.native import Entry
-from dynacache.core.redis.plans import Ask, Cost, Script, each, or_none
+from dynacache.core.redis.plans import Ask, Cost, Steps, each, or_none
 from dynacache.core.redis.replies import CommandError, slices_of
 
 REVERSED_BITS: Final = bytes(int(f"{byte:08b}"[::-1], 2) for byte in range(256))
@@ -20,7 +20,7 @@ REVERSED_BITS: Final = bytes(int(f"{byte:08b}"[::-1], 2) for byte in range(256))
 _HOLDS_BITMAP: Final = no_value_text(BITMAP)
 
 
-def fetch_string(client: Caller, key: bytes) -> Script[tuple[Entry, bytes | None]]:
+def fetch_string(client: Caller, key: bytes) -> Steps[tuple[Entry, bytes | None]]:
     """Read a key's `Entry` and its value. The value of a bitmap is its bytes up to the last set bit."""
     entry: Entry = yield native.fetch(key, with_value=True)
     if entry.type_code == BITMAP:
@@ -31,7 +31,7 @@ def fetch_string(client: Caller, key: bytes) -> Script[tuple[Entry, bytes | None
     return entry, value
 
 
-def _bitmap_as_string(client: Caller, key: bytes) -> Script[bytes | None]:
+def _bitmap_as_string(client: Caller, key: bytes) -> Steps[bytes | None]:
     chunks = yield native.call(key, "bitmap.chunks")
     if not chunks:
         return None
@@ -63,7 +63,7 @@ def bitmap_length(chunks: Sequence[Any]) -> int:
 def read(client: Caller, key: bytes) -> Ask:
     """Read a string, or a bitmap as a string."""
 
-    def read_any_type() -> Script[bytes | None]:
+    def read_any_type() -> Steps[bytes | None]:
         _entry, value = yield from fetch_string(client, key)
         return value
 
@@ -84,7 +84,7 @@ def read_many(client: Caller, keys: Sequence[bytes]) -> Ask:
             raise bitmap
         return list(map(or_none, outcomes))
 
-    def with_bitmaps() -> Script[list[bytes | None]]:
+    def with_bitmaps() -> Steps[list[bytes | None]]:
         outcomes = yield each([native.get(key) for key in keys])
         for position, outcome in enumerate(outcomes):
             if _is_bitmap(outcome):

@@ -120,7 +120,7 @@ def _is_version(version: Version) -> bool:
 
 
 def is_expired_cell(tombstone: Version) -> bool:
-    """Return whether a tombstone's payload is that of a counter cell. May raise as msgpack does."""
+    """Return whether a tombstone's payload is that of a subtotal. May raise as msgpack does."""
     if tombstone.flags & ~MAY_BE_OUTLIVED != EXPIRED | STAMPED:
         return False
     tagged, created_ms, payload = msgpack.unpackb(tombstone.payload)
@@ -133,7 +133,7 @@ def is_expired_cell(tombstone: Version) -> bool:
 
 
 def is_subtotal(flags: int, payload: bytes) -> bool:
-    """Return whether a payload is that of a counter cell. May raise as msgpack does."""
+    """Return whether a payload is that of a subtotal. May raise as msgpack does."""
     if not is_well_formed_attachment(flags, payload):
         return False
     number = msgpack.unpackb(payload[value_start(flags, payload, 0) :])

@@ -30,7 +30,7 @@ from dynacache.common.versioning.layout import (
     has_dots_below_floor,
 )
 from dynacache.core.versioning.collections.settled import is_first_record, open_settled
-from dynacache.core.versioning.records.counters import is_first_cell, next_counter, plain_counter
+from dynacache.core.versioning.records.counters import is_first_subtotal, next_counter, plain_counter
 
 FAST_ENTRY_LIMIT: Final = 24
 """Longer clocks take the general path."""
@@ -121,7 +121,7 @@ def is_first_write(record: object) -> bool:
     if type(record) is not bytes or len(record) < HEADER_BYTES or record[KIND_AT] != MANY:
         return False
     try:
-        return is_first_record(record) if record[RECORD_FLAGS_AT] else is_first_cell(record)
+        return is_first_record(record) if record[RECORD_FLAGS_AT] else is_first_subtotal(record)
     except _MALFORMED:
         return False
     except msgpack.UnpackException:

@@ -3,7 +3,7 @@
 Versions are totally ordered by (not a fill, time, dot), and the context still covers the losers. Replicas therefore
 converge in any merge order, even while some do not know the mode yet.
 
-Deletes compete like values. Counter cells and collections merge instead. Their tombstones (EXPIRED without BLIND) hide
+Deletes compete like values. Subtotals and collections merge instead. Their tombstones (EXPIRED without BLIND) hide
 nothing and do not compete either: beating a delete would restore what it hid, and beating a value would drop one that
 was never replaced. A delete stays beside a newer expiry, which may be that of a collection that lives on elsewhere.
 

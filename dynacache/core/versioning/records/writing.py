@@ -263,7 +263,7 @@ def _write_state(
     created_ms = now_ms
     if kind == VALUE:
         seen = kernel.resolve(state.dots, now_ms)
-        parts = [part for part in (seen.winner, seen.base, *seen.cells) if part is not None]
+        parts = [part for part in (seen.winner, seen.base, *seen.subtotals) if part is not None]
         created_ms = min([state.dots[part].created_ms for part in parts], default=now_ms)
     dot = mint(old, state, clock, issuer, time)
     version = Version(kind, flags, time, expire_ms, created_ms, payload)

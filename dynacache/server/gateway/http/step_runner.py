@@ -269,7 +269,7 @@ class StepRunner:
 
     def _hold(self, size_bytes: int) -> None:
         if size_bytes > SMALL_BYTES or self._held_bytes > SMALL_BYTES:
-            self._admission.hold(self._connection, size_bytes)
+            self._admission.reserve_for_gateway(self._connection, size_bytes)
         self._held_bytes = size_bytes
 
     def _take_room(self) -> None:

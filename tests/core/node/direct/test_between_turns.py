@@ -77,7 +77,7 @@ def test_a_creation_counts_what_only_the_other_owners_have():
     assert [reply[2] for reply in replies] == [101, 102]
 
 
-def test_waiting_claims_use_up_the_credit():
+def test_waiting_direct_adds_use_up_the_credit():
     cluster, _ = cluster_with_key()
     keys = [key for key in (b"k%d" % number for number in range(30)) if cluster.owners(key)[0] == "n1"]
     requests = [[SET, rid, key, 1, b"v", 0, 0, 0, 0, int(WriteCondition.IF_ABSENT)] for rid, key in enumerate(keys)]

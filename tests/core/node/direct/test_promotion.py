@@ -47,12 +47,12 @@ class Scene:
     step_s: float
     deletes: bool
     adds: bool
-    claims: bool = False
+    only_if_absent: bool = False
 
     def send(self, timeout_ms=2_000):
         random = self.random
         ttl_ms, tags = random.choice([0, 60_000]), random.choice([None, [b"tag"]])
-        if self.claims:
+        if self.only_if_absent:
             requests = [[SET, key, 1, b"v", 0, timeout_ms, ttl_ms, 0, IF_ABSENT] for key in self.keys]
         elif self.adds:
             requests = [addition(key, timeout_ms, ttl_ms) for key in self.keys]
@@ -258,7 +258,7 @@ def test_the_comparison_fails_without_each_promotion(fault, method, monkeypatch)
     assert any(direct != turns for each in pairs for direct, turns in each)
 
 
-def outcome_of_first_writes(fault, seed, *, is_direct, claims):
+def outcome_of_first_writes(fault, seed, *, is_direct, only_if_absent):
     """Return the replies to writes of absent keys, and the stores long after a fault."""
     random = Random(seed)
     cluster = DirectCluster(3 if seed < 3 else 5, repair=False, is_direct=is_direct)
@@ -267,7 +267,7 @@ def outcome_of_first_writes(fault, seed, *, is_direct, claims):
     keys = random.sample([key for key in (b"k%d" % n for n in range(40)) if cluster.owners(key)[0] == "n1"], 3)
     peers = cluster.owners(keys[0])[1:]
     cluster.replies.clear()
-    fault(Scene(cluster, "n1", random, keys, peers, False, STEPS_S[seed % 3], False, True, claims))
+    fault(Scene(cluster, "n1", random, keys, peers, False, STEPS_S[seed % 3], False, True, only_if_absent))
     cluster.run(4)
     for node in cluster.nodes.values():
         assert not node.local.proposed
@@ -279,10 +279,10 @@ def outcome_of_first_writes(fault, seed, *, is_direct, claims):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("fault", [no_fault, *PROMOTIONS])
-def test_claims_end_as_their_transactions_do(fault):
+def test_direct_adds_end_as_their_transactions_do(fault):
     for seed in range(6):
-        direct, turns = (outcome_of_first_writes(fault, seed, is_direct=each, claims=True) for each in (True, False))
-        assert direct == turns, seed
+        direct, turns = (outcome_of_first_writes(fault, seed, is_direct=each, only_if_absent=True) for each in (True,
+        False)) assert direct == turns, seed
 
 
 @pytest.mark.slow
@@ -290,6 +290,6 @@ def test_claims_end_as_their_transactions_do(fault):
 def test_creations_get_the_replies_of_their_transactions(fault):
     """They ask more owners than a transaction would, so a fault may meet only one of the two."""
     for seed in range(6):
-        direct, turns = (outcome_of_first_writes(fault, seed, is_direct=each, claims=False) for each in (True, False))
-        for ours, theirs in zip(direct[0], turns[0], strict=True):
-            assert ours == theirs or ERROR in (ours[0], theirs[0]), seed
+        direct, turns = (outcome_of_first_writes(fault, seed, is_direct=each, only_if_absent=False) for each in (True,
+        False)) for ours, theirs in zip(direct[0], turns[0], strict=True): assert ours == theirs or ERROR in (ours[0],
+        theirs[0]), seed

@@ -1,9 +1,9 @@
-"""A replica that holds the base of a sealed record adopts it. Any other ends with the result of a merge."""
+"""A replica that holds the base of a whole record adopts it. Any other ends with the result of a merge."""
 
 import pytest
 
 from dynacache.common.wire.messages import INCREMENT
-from dynacache.core.storage.whole_records import ZONES_LIMIT_BYTES, adopted, is_sealed, opened, sealed
+from dynacache.core.storage.whole_records import ZONES_LIMIT_BYTES, adopted, as_whole, is_whole, opened
 from dynacache.core.versioning.collections import record as collection_records
 from dynacache.core.versioning.records import packed
 from tests.core.node.direct.rig import DirectCluster, field, key_of
@@ -28,22 +28,22 @@ def records_of(addition, count):
 def test_adopting_gives_the_result_of_a_merge(addition, packs, monkeypatch):
     _, _, (first, second, third) = records_of(addition, 3)
     monkeypatch.setattr(collection_records, "packs", packs)  # the replica may run another build
-    held = packed.held(opened(sealed(None, first)))
-    assert adopted(None, sealed(None, first)) == held
-    arrived = sealed(first, second)
+    held = packed.held(opened(as_whole(None, first)))
+    assert adopted(None, as_whole(None, first)) == held
+    arrived = as_whole(first, second)
     assert packed.is_well_formed(opened(arrived))
     assert packed.wire(adopted(held, arrived)) == packed.wire(packed.merge(held, opened(arrived)))
-    assert adopted(held, sealed(second, third)) is None
+    assert adopted(held, as_whole(second, third)) is None
     assert adopted(None, arrived) is None
 
 
 @ADDITIONS
 def test_damaged_bytes_are_refused(addition):
     _, _, (first, second) = records_of(addition, 2)
-    arrived = sealed(first, second)
+    arrived = as_whole(first, second)
     for at in range(1, len(arrived)):
         for damaged in arrived[:at] + bytes([arrived[at] ^ 1]) + arrived[at + 1 :], arrived[:at]:
-            assert not is_sealed(damaged) or adopted(first, damaged) is None
+            assert not is_whole(damaged) or adopted(first, damaged) is None
             assert not packed.is_well_formed(opened(damaged))
 
 
@@ -57,14 +57,14 @@ def test_a_replica_that_lacks_the_key_gets_it_with_the_next_addition(addition):
 
 
 @ADDITIONS
-def test_a_small_result_travels_sealed(addition):
+def test_a_small_result_travels_whole(addition):
     cluster, key, _ = records_of(addition, 1)
     node, now = cluster.nodes["n1"], cluster.instant("n1")
     kind, *fields = addition(key, 1)
     assert not node.direct_writes.take_updates(1 << 20, [[kind, 900, *fields]], None, now.monotonic_s, now.wall_ms)
     node.direct_writes.end_round()
     sent = [message[6][1] for messages in node.direct_writes.take_sends().values() for message in messages]
-    assert [is_sealed(record) for record in sent] == [True] * 2
+    assert [is_whole(record) for record in sent] == [True] * 2
 
 
 @pytest.mark.parametrize("zones", ["", "abc"])

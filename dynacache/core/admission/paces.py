@@ -6,7 +6,7 @@ A coordinator's *credit* is about what it has lately answered in `QUEUE_S`. Its 
 however costly the writes are and however many nodes forward them. Writes on the network are in no queue, so the credit
 of a distant coordinator covers their travel time as well.
 
-No coordinator can take another's credit. Those with unanswered writes get equal parts of the lane's least and greatest
+No coordinator can take another's credit. Those with unanswered writes get equal parts of the pace's least and greatest
 credit. Otherwise the work in flight would grow with the square of the cluster's size.
 """
 
@@ -24,7 +24,7 @@ LEAST_CREDIT: Final = 32
 CREDIT_LIMIT: Final = 512
 """For one nearby coordinator."""
 FULL_CREDITS: Final = 2
-"""A lane has this many times `CREDIT_LIMIT`, so that one slow coordinator leaves as much to the others."""
+"""A pace has this many times `CREDIT_LIMIT`, so that one slow coordinator leaves as much to the others."""
 QUEUE_S: Final = 0.12
 
 _LEAST_SHARE: Final = 32
@@ -32,9 +32,9 @@ _LEAST_SHARE: Final = 32
 
 @attrs.define(eq=False)
 class Credit:
-    """What one coordinator may leave unanswered in one lane, and the connections whose next write needs it."""
+    """What one coordinator may leave unanswered in one pace, and the connections whose next write needs it."""
 
-    lane: "Lane"
+    pace: "Pace"
     unanswered_cost: float = 0
     answered_cost: float = 0
     """What has been answered since ``measured_s``."""
@@ -52,22 +52,22 @@ class Credit:
     def room(self) -> float:
         """Return the cost that may start now. It is negative after a large write."""
         stretch = 1 + self.travel_s / QUEUE_S
-        sharers = self.lane.used_credits + (not self.unanswered_cost)
+        sharers = self.pace.used_credits + (not self.unanswered_cost)
         earned = self.unearned_cost / sharers + max(self.earlier_cost, self.answered_cost / stretch)
         return stretch * min(earned, CREDIT_LIMIT, FULL_CREDITS * CREDIT_LIMIT / sharers) - self.unanswered_cost
 
     def take(self, cost: float) -> None:
         """Count a write that starts."""
         if not self.unanswered_cost:
-            self.lane.used_credits += 1
+            self.pace.used_credits += 1
         self.unanswered_cost += cost
-        self.lane.turn_cost += cost
+        self.pace.turn_cost += cost
 
     def release(self, cost: float) -> None:
         """Stop counting a write."""
         self.unanswered_cost -= cost
         if not self.unanswered_cost:
-            self.lane.used_credits -= 1
+            self.pace.used_credits -= 1
 
     def measure(self, now_s: float) -> None:
         """Update the rate of answers. Without any, a stalled peer is likelier than a slow one, so the credit stays."""
@@ -80,7 +80,7 @@ class Credit:
 
 
 @attrs.define(eq=False)
-class Lane:
+class Pace:
     """One kind of traffic."""
 
     turn: int = 0
