@@ -20,6 +20,7 @@ from dynacache.common.wire.positions import REQUEST_ID_AT
 from dynacache.common.wire.replies import REPLIES
 from dynacache.common.wire.requests import REQUESTS, RID_AT
 from dynacache.common.wire.rows import unpack
+from dynacache.core.coordinator.read.answer_forms import Form, form_of
 from dynacache.core.storage.changes import Repair
 from dynacache.core.storage.whole_records import opened
 from dynacache.core.strong import acceptor
@@ -217,22 +218,22 @@ class Decoder:
                     yield _answer(frame, asked, "refused", "refuses, because its member table differs", is_refusal=True)
 
     def _read_answer(self, frame: Frame, asked: Message, found: Any) -> Message:
-        match found:
-            case bytes():
+        match form_of(found):
+            case Form.RECORD:
                 named = self._named(found)
                 return _answer(frame, asked, named, f"has {named}")
-            case True:
+            case Form.SAME:
                 return _answer(frame, asked, "same", "has the same version")
-            case False:
+            case Form.UNKNOWN:
                 return _answer(frame, asked, "unknown", "cannot tell what the key holds")
-            case int() if found >= 0:
+            case Form.EVICTED:
                 return _answer(frame, asked, "evicted", "has evicted the key")
-            case None | int():
+            case Form.ABSENT | Form.MAYBE_FORGOTTEN:
                 return _answer(frame, asked, "nothing", "does not have the key")
-            case [bytes() as record] | [bytes() as record, int()]:
-                named = self._named(record)
+            case Form.WARMING | Form.STALE:
+                named = self._named(found[0])
                 return _answer(frame, asked, named, f"has {named}, but is incomplete or stale and does not count")
-            case [int()]:
+            case Form.TIME:
                 return _answer(frame, asked, "time", "answers with the time of its version")
         return _answer(frame, asked, "differs", "has another version of the collection")
 

@@ -25,6 +25,7 @@ from dynacache.common.wire import lost_owners
 from dynacache.common.wire.messages import FLAG_MAY_MISS, FLAG_NO_PAYLOAD, FLAG_PRECAUTION, FLAG_RECORD
 from dynacache.core.coordinator.local.store import LocalStore
 from dynacache.core.coordinator.local.watermarks import absence
+from dynacache.core.coordinator.read.answer_forms import Form, form_of
 from dynacache.core.coordinator.read.answers import Answers, StaleAnswer
 from dynacache.core.coordinator.read.final_expiry import may_miss_extension
 from dynacache.core.coordinator.read.flags import (
@@ -163,7 +164,7 @@ class ReadOperation:
         if not self._stop_waiting_for(target):
             return
         own = self._own_record()
-        if own is not None and answer == []:
+        if own is not None and form_of(answer) is Form.NEEDS_SKETCH:
             self._ask_for_difference(target, own)
             return
         rebuilt = None if own is None else from_answer(own, answer)
@@ -177,7 +178,7 @@ class ReadOperation:
         """Take an answer that has arrived after the timeout. It causes no read repair."""
         if self.on_late_record is None:
             return
-        is_relative = answer is True or answer == []
+        is_relative = form_of(answer) in (Form.SAME, Form.NEEDS_SKETCH)
         if not is_relative:
             self._take(target.node_id, answer)
         if self.merged is not None and packed.time_of(self.merged) >= self.answers.newest_evicted():
@@ -297,46 +298,44 @@ class ReadOperation:
         return was_outstanding and not self._is_decided()
 
     def _take(self, node_id: NodeId, answer: Any) -> None:
-        """Record an unvalidated answer of a ``READ_REPLY``. ``wire.peers`` lists its forms."""
-        if answer is None:
-            self.answers.absent.append(node_id)
-        elif answer is False or answer is True:
-            self._take_unknown(node_id)
-        elif type(answer) is int and answer < 0:
-            self.answers.absent.append(node_id)
-            self.answers.watermarks[node_id] = -answer
-        elif type(answer) is int:
-            self.answers.evicted[node_id] = answer
-        elif type(answer) is list:
-            self._take_incomplete(node_id, answer)
-        elif node_id == self.cluster.node_id or packed.is_well_formed(answer):
-            record = answer if self._stays_local(node_id) else packed.strip_local(answer)
-            if self._merge(record):
-                self.answers.records[node_id] = record
-            else:
-                self.answers.unknown.append(node_id)
-                self.answers.unmerged.append(node_id)
+        """Record an unvalidated answer of a ``READ_REPLY``."""
+        match form_of(answer):
+            case Form.RECORD if node_id == self.cluster.node_id or packed.is_well_formed(answer):
+                self._take_record(node_id, answer)
+            case Form.ABSENT:
+                self.answers.absent.append(node_id)
+            case Form.MAYBE_FORGOTTEN:
+                self.answers.absent.append(node_id)
+                self.answers.watermarks[node_id] = -answer
+            case Form.EVICTED:
+                self.answers.evicted[node_id] = answer
+            case Form.UNKNOWN | Form.SAME:
+                self._take_unknown(node_id)
+            case Form.WARMING | Form.STALE if packed.is_well_formed(answer[0]):
+                self._take_incomplete(node_id, *answer)
+            case _:
+                self.turn.counters.malformed_messages += 1
+
+    def _take_record(self, node_id: NodeId, answer: bytes) -> None:
+        record = answer if self._stays_local(node_id) else packed.strip_local(answer)
+        if self._merge(record):
+            self.answers.records[node_id] = record
         else:
-            self.turn.counters.malformed_messages += 1
+            self.answers.unknown.append(node_id)
+            self.answers.unmerged.append(node_id)
 
     def _stays_local(self, node_id: NodeId) -> bool:
         """Return whether a record only yields a short reply. It can then keep byte 0, which saves copying its value."""
         is_only_answer = self.level == Level.ONE and node_id == self.cluster.node_id and not self.answers.asked
         return is_only_answer and bool(self.flags & (FLAG_NO_PAYLOAD | FLAG_PART))
 
-    def _take_incomplete(self, node_id: NodeId, answer: list[Any]) -> None:
-        """Take the answer of a warming ([record]) or stale ([record, cutoff timestamp]) replica."""
-        is_warming = len(answer) == 1
-        is_stale = len(answer) == 2 and type(answer[1]) is int
-        has_known_form = is_warming or is_stale
-        if not has_known_form or not packed.is_well_formed(answer[0]):
-            self.turn.counters.malformed_messages += 1
-            return
-        record = packed.strip_local(answer[0])
+    def _take_incomplete(self, node_id: NodeId, answer: bytes, cutoff: int | None = None) -> None:
+        """Take the record of a warming replica, or with a ``cutoff`` that of a stale one."""
+        record = packed.strip_local(answer)
         self.answers.incomplete[node_id] = record
         self._take_unknown(node_id)
-        if is_stale:
-            self.answers.stale[node_id] = StaleAnswer(record, cutoff=answer[1])
+        if cutoff is not None:
+            self.answers.stale[node_id] = StaleAnswer(record, cutoff)
         elif not self._merge(record):
             self.answers.unmerged.append(node_id)
 

@@ -25,6 +25,7 @@ from dynacache.common.wire.positions import READ_ANSWERS_AT, READ_CATALOGUE_AT
 from dynacache.common.wire.requests import KEY_AT, RID_AT, position
 from dynacache.core.coordinator.dispatch.dispatcher import Dispatcher
 from dynacache.core.coordinator.local.watermarks import absence
+from dynacache.core.coordinator.read.answer_forms import Form, form_of
 from dynacache.core.coordinator.read.batch import hedge_ms
 from dynacache.core.coordinator.read.reply import metadata_of
 from dynacache.core.coordinator.request.key_order import WRITING, size_of
@@ -54,6 +55,7 @@ _MAJORITY: Final = int(Level.STRICT_QUORUM)
 _KEYS_LIMIT: Final = 256
 """An owner answers a read of this many keys between turns."""
 _PAYLOAD_AT: Final = position(SET, "payload")
+_WITHOUT_RECORD: Final = (Form.ABSENT, Form.EVICTED, Form.MAYBE_FORGOTTEN)
 
 _Writes = list[tuple[ConnectionId, Message, Request]]
 
@@ -483,28 +485,24 @@ class FirstWrites:
         self._turn.effects.sends.setdefault(add.update.connection, []).append(add.reply)
 
     def _take_answers(self, inquiry: Inquiry, answers: list[Any]) -> None:
-        """An answer is True for the same version, None for an absent key, and a number if that may have been evicted.
-
-        False means unknown (``wire.peers``).
-        """
         peer_count = inquiry.peer_count
         for at, item in enumerate(inquiry.items):
             if inquiry.kind is Refusal:
-                self._confirm(item, answers[at], peer_count)
+                self._confirm(item, form_of(answers[at]) is Form.SAME, peer_count)
             else:
-                self._note_absence(item, answers[at], peer_count)
+                self._note_absence(item, form_of(answers[at]), peer_count)
         if self._turn.received:  # the next message of this turn may change the node's state
             self._dispatcher.direct_updates.send()
 
-    def _confirm(self, refusal: Refusal, answer: object, peer_count: int) -> None:
+    def _confirm(self, refusal: Refusal, is_same: bool, peer_count: int) -> None:
         refusal.answer_count += 1
-        if not refusal.is_open or (answer is True and refusal.answer_count < peer_count):
+        if not refusal.is_open or (is_same and refusal.answer_count < peer_count):
             return
         refusal.is_open = False
         self.waiting_count -= 1
         update = refusal.update
         held = refusal.held
-        is_confirmed = answer is True and self._store.peek(update.partition, update.key) == held
+        is_confirmed = is_same and self._store.peek(update.partition, update.key) == held
         if not is_confirmed or self._additions.needs_transaction(update.key, held) or not self._is_value(held):
             writes = [(update.connection, update.message, update.request())]
             self.declined.append((writes, update.partition, refusal.deadline_s))
@@ -519,13 +517,13 @@ class FirstWrites:
         now_ms = self._turn.now_ms
         return DONE, rid, is_applied, metadata_of(record, read(record, now_ms), update.key, now_ms)
 
-    def _note_absence(self, creation: Creation, answer: object, peer_count: int) -> None:
+    def _note_absence(self, creation: Creation, form: Form, peer_count: int) -> None:
         if not creation.updates:
             return
-        is_absent = answer is None or type(answer) is int
+        is_absent = form in _WITHOUT_RECORD
         if is_absent:
             creation.answer_count += 1
-            creation.needs_all = creation.needs_all or answer is not None
+            creation.needs_all = creation.needs_all or form is not Form.ABSENT
         if not (is_absent and creation.needs_all and creation.answer_count < peer_count):
             self._go_on(creation, is_absent and self._turn.now_s <= creation.deadline_s)
 

@@ -17,6 +17,7 @@ import attrs
 from dynacache.common.wire.peers import ONLY_THE_TIME, Read, ReadReply
 from dynacache.common.wire.rows import build, unpack
 from dynacache.core.coordinator.local.store import LocalStore
+from dynacache.core.coordinator.read.answer_forms import Form, form_of
 from dynacache.core.coordinator.read.times import time_answer
 from dynacache.core.events import ConnectionId, Message
 from dynacache.core.repair.hints.offer import OfferedHint
@@ -57,14 +58,17 @@ class Testimony:
     def take(self, node_id: NodeId, answer: Any) -> None:
         """Record an unvalidated answer."""
         self.answered.add(node_id)
-        if answer is None:
-            self.watermarks[node_id] = 0
-        elif type(answer) is int:
-            self.watermarks[node_id] = max(0, -answer)
-            self.evicted = max(self.evicted, answer)
-        elif type(answer) is list and [type(each) for each in answer] == [int]:
-            self.watermarks[node_id] = 0
-            self.held[node_id] = answer[0]
+        match form_of(answer):
+            case Form.ABSENT:
+                self.watermarks[node_id] = 0
+            case Form.MAYBE_FORGOTTEN:
+                self.watermarks[node_id] = -answer
+            case Form.EVICTED:
+                self.watermarks[node_id] = 0
+                self.evicted = max(self.evicted, answer)
+            case Form.TIME:
+                self.watermarks[node_id] = 0
+                self.held[node_id] = answer[0]
 
     def is_outdated(self) -> bool:
         """Return whether a read would reject the hint, even merged with what the owners hold."""

@@ -281,8 +281,10 @@ def outcome_of_first_writes(fault, seed, *, is_direct, only_if_absent):
 @pytest.mark.parametrize("fault", [no_fault, *PROMOTIONS])
 def test_direct_adds_end_as_their_transactions_do(fault):
     for seed in range(6):
-        direct, turns = (outcome_of_first_writes(fault, seed, is_direct=each, only_if_absent=True) for each in (True,
-        False)) assert direct == turns, seed
+        direct, turns = (
+            outcome_of_first_writes(fault, seed, is_direct=each, only_if_absent=True) for each in (True, False)
+        )
+        assert direct == turns, seed
 
 
 @pytest.mark.slow
@@ -290,6 +292,8 @@ def test_direct_adds_end_as_their_transactions_do(fault):
 def test_creations_get_the_replies_of_their_transactions(fault):
     """They ask more owners than a transaction would, so a fault may meet only one of the two."""
     for seed in range(6):
-        direct, turns = (outcome_of_first_writes(fault, seed, is_direct=each, only_if_absent=False) for each in (True,
-        False)) for ours, theirs in zip(direct[0], turns[0], strict=True): assert ours == theirs or ERROR in (ours[0],
-        theirs[0]), seed
+        direct, turns = (
+            outcome_of_first_writes(fault, seed, is_direct=each, only_if_absent=False) for each in (True, False)
+        )
+        for ours, theirs in zip(direct[0], turns[0], strict=True):
+            assert ours == theirs or ERROR in (ours[0], theirs[0]), seed
