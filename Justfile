@@ -67,7 +67,7 @@ outside := "tests/cli tests/processes tests/soak tests/client/io tests/caching/i
 test *arguments:
     {{ if arguments == "" { just + " tests-marked 'not slow'" } else { pytest + " " + arguments } }}
 
-# Run ruff, and the quick tests of the packages that differ from a branch. Further arguments go to pytest.
+# Run ruff, and the quick tests of the packages that differ from a branch, but not of their importers. Takes pytest's options.
 test-changed base="main" *arguments: fmt-check lint build
     {{python}} -m tests.changed {{quote(base)}} {{arguments}}
 
