@@ -183,7 +183,7 @@ def _remains_text(run: Run, key: str) -> str:
         return f"the counter is {remains.counters[key]:,}, with {counted(run.lost_increments[key], 'lost increment')}"
     if key in run.carts.final:
         final = run.carts.final[key]
-        siblings = f", in {len(final)} siblings that nobody has merged" if len(final) > 1 else ""
+        siblings = f", in {len(final)} unmerged siblings" if len(final) > 1 else ""
         missing = sorted(call.value or 0 for call in run.carts.lost if call.key == key)
         losses = f", and has lost {articles_text(missing)}" if missing else ""
         return f"the cart has {articles_text(run.carts.articles(key, final))}{siblings}{losses}"

@@ -50,7 +50,7 @@ def test_an_expired_cart_is_no_loss():
 def test_siblings_that_are_left_are_counted():
     run = played(CARTS.replace("duration = 12", "duration = 7"), records=True)
     assert (run.totals().unresolved_conflicts, run.totals().lost_additions) == (1, 0)
-    assert timeline(run, "cart1")[-1].what.endswith("siblings that nobody has merged")
+    assert timeline(run, "cart1")[-1].what.endswith("unmerged siblings")
 
 
 def test_siblings_of_one_coordinator_show_their_dots_and_contexts():
