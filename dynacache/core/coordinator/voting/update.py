@@ -13,6 +13,7 @@ from dynacache.core.versioning.collections.deltas import joined
 from dynacache.core.versioning.records import packed
 from dynacache.core.versioning.records.context import Context
 from dynacache.core.versioning.records.fill_tokens import FillToken
+from dynacache.types import WriteCondition
 
 
 @attrs.define(eq=False)
@@ -62,6 +63,8 @@ class Update:
     """The records that replicate those changes."""
     needs_ttl_check: bool = False
     """One of those changes has skipped its read, so the replicas must check it (``write.addition_checks``)."""
+    follows_add: bool = False
+    """It only changes the TTL of a key that the transaction has added."""
     unchanged: bytes | None = None
     """The version that a watched key will show, if it is not its record's (``watches``)."""
 
@@ -69,6 +72,11 @@ class Update:
     def found(self) -> bool:
         """Whether the key has a value."""
         return self.view is not None and self.view.found
+
+    @property
+    def is_added(self) -> bool:
+        """Whether the key holds what an ``add`` of the transaction has stored."""
+        return self.follows_add or (self.latest is not None and self.request.condition == WriteCondition.IF_ABSENT)
 
 
 @attrs.define(eq=False)

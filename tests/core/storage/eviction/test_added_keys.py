@@ -10,6 +10,7 @@ from dynacache.config import Config
 from dynacache.config.storage import StorageSettings
 from dynacache.core.storage.eviction import added_keys
 from dynacache.types import Level, WriteCondition
+from tests.core.redis.node_link import NodeLink
 from tests.fake_cluster import FakeCluster
 from tests.messages import set_message
 
@@ -80,3 +81,12 @@ def test_floods_and_large_values_pass_like_a_scan(cluster):
     scan(cluster)
     assert copies(cluster, large) == 0
     assert copies(cluster, flood) <= 3 * 4 * PLACES
+
+
+def test_a_lock_that_gets_its_ttl_in_the_same_transaction_is_kept(cluster):
+    link = NodeLink(cluster, "n1")
+    link.session.client.is_cluster = False
+    link.session.client.select("")
+    link.pipeline(["MULTI", "SETNX lock token", "EXPIRE lock 60", "EXEC"])
+    scan(cluster)
+    assert copies(cluster, [b"lock"]) == 3
