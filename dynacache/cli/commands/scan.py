@@ -10,6 +10,7 @@ from typing import Annotated, Any, Literal
 from cyclopts import Parameter
 
 from dynacache.cli.command import Context, key_command
+from dynacache.cli.database_zero import with_database_zero_note
 from dynacache.cli.members import warn_of_missing_addresses
 from dynacache.cli.options import (
     DURATION,
@@ -98,7 +99,8 @@ def _listed(context: Context, keys: Iterable[bytes], prefix: str) -> Result:
             found.append(key)
         else:
             print(format_key(key))
-    return Result({"keys": found, "count": count}, error="" if count else _prefix_hint(prefix))
+    record = {"keys": found, "count": count}
+    return Result(record) if count else with_database_zero_note(context, Result(record, error=_prefix_hint(prefix)))
 
 
 def _prefix_hint(prefix: str) -> str:
