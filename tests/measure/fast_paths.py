@@ -10,6 +10,7 @@ import statistics
 import sys
 import time
 from functools import partial
+from types import SimpleNamespace
 from unittest.mock import patch
 
 import pytest
@@ -26,6 +27,7 @@ from dynacache.core.coordinator.dispatch.plain_fills import PlainFills
 from dynacache.core.coordinator.read.local import LocalReader
 from dynacache.core.coordinator.read.reader import Reader
 from dynacache.core.coordinator.write import replica
+from dynacache.core.datatypes import counter
 from dynacache.core.node.direct import additions
 from dynacache.core.node.direct.reads import DirectReads
 from dynacache.core.redis.inline import InlineCommands
@@ -139,8 +141,8 @@ def write_cases(cluster, cache, http, redis):
     redis_increments = pipeline(cluster, redis, [(b"INCR", b"count:" + key) for key in KEYS[:16]], b":")
     redis_fields = pipeline(cluster, redis, [(b"HSET", b"hash:" + key, b"f", b"v") for key in KEYS[:16]], b":")
     new_keys = map(str, itertools.count())
-    no_first_subtotal = [(fast_paths, "enabled", False)]
-    no_first_subtotal += [(each, "is_first_write", lambda _: False) for each in (replica, overwrites)]
+    no_first_subtotal = [(counter, "fast_paths", SimpleNamespace(enabled=False))]
+    no_first_check = [(each, "is_first_write", lambda _: False) for each in (replica, overwrites)]
     no_direct_write = [(server.node.direct_writes, "log", NoDirectWrites()) for server in servers]
     only_in_turns = [(server.loop, "backlog_until_s", math.inf) for server in servers]
     no_updates = [(server.node.dispatcher, "direct_updates", NoUpdates()) for server in servers]
@@ -152,6 +154,13 @@ def write_cases(cluster, cache, http, redis):
             cluster.settle()
         pipeline(cluster, redis, [(b"SET", key, VALUE) for key in keys], b"+OK")()
 
+    def creating_transaction(command, *arguments):
+        tag = next(new_keys)
+        commands = [(command, f"{{{tag}}}{number}".encode(), *arguments) for number in range(8)]
+        exchange(
+            cluster, redis, b"".join(encode_command(*each) for each in [(b"MULTI",), *commands, (b"EXEC",)]), b":1", 8
+        )
+
     set_many()
     large_hash = cache.hash("large hash")
     large_hash.set_many({f"field{number}": VALUE[:40] for number in range(400)})
@@ -161,7 +170,8 @@ def write_cases(cluster, cache, http, redis):
         "overwrites": (set_many, [(server.node.engine, "overwrites", GeneralMerges()) for server in servers]),
         "dominance": (first_overwrites, [(packed, "dominating", lambda *_: None)]),
         "successors": (partial(large_hash.set, "field0", VALUE[:40]), [(overwrites, "successor", lambda *_: None)]),
-        "first subtotal": (lambda: cache.increment(next(new_keys), ttl=60), no_first_subtotal),
+        "first subtotal": (partial(creating_transaction, b"INCR"), no_first_subtotal),
+        "first check": (partial(creating_transaction, b"INCR"), no_first_check),
         "first writes": (lambda: cache.add(next(new_keys), VALUE), no_updates + only_in_turns),
         "whole records": (redis_fields, [(additions, "LIMIT_BYTES", 0)]),
         "direct additions": (redis_increments, no_updates + only_in_turns),
