@@ -66,7 +66,7 @@ class Life:
             cluster.drain(node, "--undo")
             call("set_rush", False)
         call("count_players", 0)
-        for node in self._phase("pauses", [*NODES] * 2, settle_s=2.5):
+        for node in self._phase("pauses", [*NODES] * 3, settle_s=2.5):
             with cluster.paused(node):
                 time.sleep(1.8)
                 call("count_players", (node + 1) % len(NODES))

@@ -7,6 +7,9 @@ import threading
 from collections import Counter
 from typing import NamedTuple
 
+FAULTS = ("pauses", "outages", "kill")
+"""In any other phase, a single lost or doubled item is no noise."""
+
 
 class Kind(enum.Enum):
     """A row is worse above ``factor`` times the old value plus ``floor``."""
@@ -44,6 +47,10 @@ class Row(NamedTuple):
 
     def __str__(self):
         return f"{self.kind.value} | {self.phase} | {self.what}"
+
+    @property
+    def floor(self):
+        return 0 if self.kind is Kind.MISCOUNT and self.phase not in FAULTS else self.kind.floor
 
     @classmethod
     def parse(cls, text):

@@ -6,7 +6,7 @@ from tests.compare import accepted
 from tests.compare.rows import Kind, Record, Row
 from tests.compare.verdict import BUSY, Mark, compare
 
-DUPLICATES = Row(Kind.MISCOUNT, "drains", "job: duplicated")
+DUPLICATES = Row(Kind.MISCOUNT, "kill", "job: duplicated")
 
 
 def marks(old_runs, new_runs):
@@ -29,6 +29,11 @@ def test_a_row_is_worse_if_every_new_run_exceeds_every_old_one(old, new, mark):
         return [{DUPLICATES: count} if count else {} for count in counts]
 
     assert marks(runs(old), runs(new)) == {DUPLICATES.what: mark}
+
+
+def test_one_duplicate_is_worse_without_a_fault():
+    planned = DUPLICATES._replace(phase="drains")
+    assert marks([{}, {}], [{planned: 1}, {planned: 1}]) == {planned.what: Mark.WORSE}
 
 
 def test_a_slow_machine_hides_no_cost_that_stands_out():

@@ -41,12 +41,12 @@ def _difference(row, old, new_runs):
     kind = row.kind
     new = min(run.get(row, 0) for run in new_runs)
     excess = min(run.get(row, 0) - kind.factor * _standard(row, old, run) for run in new_runs)
-    if excess > kind.floor:
+    if excess > row.floor:
         mark = Mark.WORSE
-    elif old[row] > kind.factor * new + kind.floor:
+    elif old[row] > kind.factor * new + row.floor:
         mark = Mark.BETTER
     else:
-        mark = Mark.DOUBTFUL if excess > kind.floor / 5 else Mark.ALIKE
+        mark = Mark.DOUBTFUL if excess > row.floor / 5 else Mark.ALIKE
     return Difference(row, old[row], new, mark)
 
 
