@@ -254,12 +254,12 @@ class Group:
         items: Any,
         finished: Callable[[Answers], None],
         needs_everyone: bool = False,
-    ) -> None:
-        """Send a request to the acceptors. ``finished`` may be called before this returns."""
+    ) -> int:
+        """Send a request to the acceptors, and return its id. ``finished`` may be called before this returns."""
         request = _Round(self, configuration, self.lost, needs_everyone, finished, self.connections(configuration))
         request.request_id = request_id = self.in_flight.add(request, ROUND_TIMEOUT_MS)
         if request.step():
-            return
+            return request_id
         turn = self.turn
         own = None
         for connection, member in request.waiting.items():
@@ -279,6 +279,7 @@ class Group:
                 turn.effects.send(connection, message)
         if own is not None:
             self._answer(own, lambda reply: request.replied(_ITSELF, reply))
+        return request_id
 
     def agree(
         self,

@@ -28,7 +28,7 @@ from dynacache.errors import DynacacheError, NotEnoughReplicas, Overloaded, Unco
 _WATCH_S: Final = 0.05
 _BACKOFF_LIMIT_MS: Final = 200
 _STUCK_S: Final = 1.5 * ROUND_TIMEOUT_MS / 1000
-"""A queue without a step for this long has no round in flight, which only a bug can cause."""
+"""How long a queue may have neither a step nor a round in flight, which only a bug can cause."""
 _PATIENCE_SHARE: Final = 0.8
 """The part of a request's timeout after which it fails, so that the caller learns whether it may have been applied."""
 _LED_SHARE: Final = 0.25
@@ -71,6 +71,8 @@ class _RegisterQueue:
     failures: int = 0
     may_query: bool = True
     stepped_s: float = 0.0
+    request_id: int = 0
+    """That of its latest round or pause."""
 
 
 @attrs.define(eq=False)
@@ -157,14 +159,30 @@ class Proposer:
                 preparing.append(queue)
         if reading:
             names = [queue.name for queue, _ in reading]
-            self.group.ask(configuration, QUERY, names, partial(self._queried, configuration, reading))
+            queried = partial(self._queried, configuration, reading)
+            self._ask([queue for queue, _ in reading], configuration, QUERY, names, queried)
         if preparing:
             self.prepares += len(preparing)
             ballot = self.group.next_ballot(configuration.epoch)
             items = [(queue.name, ballot) for queue in preparing]
-            self.group.ask(configuration, PREPARE, items, partial(self._prepared, configuration, preparing, ballot))
+            self._ask(
+                preparing, configuration, PREPARE, items, partial(self._prepared, configuration, preparing, ballot)
+            )
         if accepting:
             self._accept(configuration, accepting)
+
+    def _ask(
+        self,
+        queues: list[_RegisterQueue],
+        configuration: Configuration,
+        phase: int,
+        items: Any,
+        finished: Callable[[Answers], None],
+    ) -> None:
+        request_id = self.group.ask(configuration, phase, items, finished)
+        for queue in queues:
+            if request_id > queue.request_id:  # or else `finished` has begun the next round already
+                queue.request_id = request_id
 
     def _queried(
         self, configuration: Configuration, asked: list[tuple[_RegisterQueue, list[Operation]]], got: Answers
@@ -201,7 +219,8 @@ class Proposer:
 
     def _accept(self, configuration: Configuration, accepting: list[tuple[_RegisterQueue, bytes, bytes]]) -> None:
         items = [(queue.name, ballot, self._change(queue, state)) for queue, ballot, state in accepting]
-        self.group.ask(configuration, ACCEPT, items, partial(self._accepted, [each[0] for each in accepting], items))
+        queues = [each[0] for each in accepting]
+        self._ask(queues, configuration, ACCEPT, items, partial(self._accepted, queues, items))
 
     def _change(self, queue: _RegisterQueue, packed: bytes) -> bytes:
         """Apply a queue's operations to the current state, and return the state to propose."""
@@ -293,7 +312,7 @@ class Proposer:
             self._resume(queue)
         else:
             pause_ms = self.random.randint(1, min(2**queue.failures, _BACKOFF_LIMIT_MS))
-            self.group.in_flight.add(_Pause(partial(self._resume, queue)), pause_ms)
+            queue.request_id = self.group.in_flight.add(_Pause(partial(self._resume, queue)), pause_ms)
 
     def _watch(self) -> None:
         """Fail the operations whose time is up, while their rounds go on."""
@@ -303,8 +322,13 @@ class Proposer:
         for operation in [each for queue in self._queues.values() for each in queue.operations]:
             if turn.now_s >= operation.deadline_s:
                 self._fail(operation)
-        for queue in [queue for queue in self._queues.values() if turn.now_s > queue.stepped_s + _STUCK_S]:
+        for queue in list(filter(self._is_stuck, self._queues.values())):
             self._retry(queue)
+
+    def _is_stuck(self, queue: _RegisterQueue) -> bool:
+        """A round can outlive its timeout, if this process was paused."""
+        group = self.group
+        return group.turn.now_s > queue.stepped_s + _STUCK_S and queue.request_id not in group.in_flight.pending
 
     def _fail(self, operation: Operation, reason: str = "no majority of the acceptors agreed in time") -> None:
         if operation.is_done:

@@ -4,6 +4,7 @@ import pytest
 
 from dynacache.client.strong import exactly_once
 from dynacache.common.wire.requests import mark_retry
+from dynacache.errors import NotEnoughReplicas, Unconfirmed
 from tests.core.strong.nodes import REQUESTS, strong_cluster
 
 KEY = b"\x00\x01sk"
@@ -41,3 +42,19 @@ def test_a_forwarded_read_is_taken_back_and_answered_once(asked):
     nodes.paused.clear()
     nodes.run(2.0)
     assert all(len(replies) == 1 for replies in nodes.replies.values())
+
+
+@pytest.mark.parametrize("delay", range(4))
+def test_a_proposer_that_is_paused_during_a_round_starts_no_second_one(delay):
+    nodes = strong_cluster()
+    proposer = nodes.owners(KEY)[0]
+    increment = nodes.send(proposer, REQUESTS.increment("k"))
+    nodes.run(delay * nodes.delay_s)
+    nodes.paused.add(proposer)
+    nodes.run(2.013)
+    nodes.paused.clear()
+    with pytest.raises((NotEnoughReplicas, Unconfirmed)) as timeout:
+        increment()
+    nodes.run(0.5)  # the answers to that round arrive
+    assert nodes.nodes[proposer].counters.malformed_messages == 0
+    assert nodes.on(proposer).increment("k") == (2 if timeout.type is Unconfirmed else 1)
