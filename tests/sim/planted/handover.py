@@ -11,7 +11,7 @@ from tests.sim.planted.bug import Bug, Patch
 def _restart() -> Scenario:
     """A rolling restart on a slow network, where many writes are in flight at any time."""
     script = Script.of(
-        planned_restarts=True, duration_s=44.0, clients=4, http_clients=2, delay_mean_s=0.01, fsync="everysec"
+        planned_restarts=True, duration_s=44.0, clients=8, http_clients=2, delay_mean_s=0.02, fsync="everysec"
     )
     draws = Draws(script.options.seed)
     script.operations += planned_restarts.draw(script.options, draws)
