@@ -56,6 +56,7 @@ EXAMPLES = (
     history("hash", "expiring", (FIRST_S, MINORITY, "add"), (SECOND_S, MINORITY, "touch never")),
     history("value", "renewed", (LATE_S[0], MINORITY, "touch never")),
     history("counter", "persistent", (FIRST_S, MAJORITY, "touch long"), (SECOND_S, MINORITY, "add")),
+    history("bitmap", "persistent", (FIRST_S, MINORITY, "delete"), (SECOND_S, MAJORITY, "add")),
 )
 
 

@@ -15,7 +15,7 @@ from functools import partial
 from operator import attrgetter
 from typing import Any, Final
 
-from dynacache.common.datatypes.operations import OPERATIONS
+from dynacache.common.datatypes.operations import BITMAP, OPERATIONS
 from dynacache.common.namespaces.settings import NamespaceSettings
 from dynacache.common.placement.identity import zone_of
 from dynacache.common.placement.table import MemberTable
@@ -333,7 +333,8 @@ class Additions:
             return None
         call = Call(time, now_ms, issuer.incarnation, actor, self._random)
         operate = IMPLEMENTATIONS[operation.number]
-        if self._cluster.has_lost_peer and operate in INCREMENTS and actor[0] <= issuer.lost_at:
+        predates_loss = self._cluster.has_lost_peer and actor[0] <= issuer.lost_at
+        if predates_loss and (operate in INCREMENTS or live.type_code == BITMAP):
             return None
         result, changes, rest, only = run_settled(live, update.key, operate, arguments, call, self._local.sorted_views)
         if not changes or rest is not None or only is not None:
