@@ -375,7 +375,7 @@ BUGS = (
         "a fill is stored whatever happened to its key meanwhile, with the time of its write, and yields to nothing",
         (
             Patch(operations, "parse_fill", _now), Patch(operations, "may_fill", _always),
-            Patch(kernel, "_fills_yield", _never),
+            Patch(kernel, "fills_yield", _never),
         ), lambda: _slow_fill(OperationKind.DELETE),
     ),
     Bug(

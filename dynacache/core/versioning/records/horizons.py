@@ -3,7 +3,7 @@
 A coordinator that has evicted a key has lost its clock too. Its next write would be concurrent with whatever another
 replica still holds, even with a value that was deleted long ago. That write therefore gets a *horizon*, the timestamp
 up to which the coordinator may have forgotten versions. In a merge, it replaces any record that ends before its horizon
-and has no actor in common with it.
+and has no actor in common with it. A counter that has been incremented since then loses only its earlier subtotals.
 
 A horizon is the birth of an actor that never writes. As an entry of the clock it passes to every later version, and
 needs no format of its own. Unlike the floor of a pruned clock, it spares the later writes of old actors.
@@ -16,6 +16,9 @@ no write up to the fill's horizon. It sends both versions to the other owners, a
 
 from typing import Final
 
+import attrs
+
+from dynacache.common.versioning import kernel
 from dynacache.common.versioning.actors import WRITER_LIMIT, Actor
 from dynacache.common.versioning.layout import (
     ENTRY,
@@ -23,12 +26,14 @@ from dynacache.common.versioning.layout import (
     ENTRY_COUNT_AT,
     EXPIRY_AT,
     HEADER_BYTES,
+    LOCAL_AT,
     N_LIMIT,
     TIME_AT,
     decode,
+    encode,
     encode_clock,
 )
-from dynacache.core.versioning.collections.record import is_partial
+from dynacache.core.versioning.collections.record import is_collected, is_partial
 from dynacache.core.versioning.records.context import Context
 
 BIRTH_BYTES: Final = 8
@@ -68,6 +73,28 @@ def replaces(record: bytes, other: bytes) -> bool:
     if not horizon or int.from_bytes(other[TIME_AT:EXPIRY_AT]) >= horizon:
         return False
     return not is_partial(record) and _writers(record).isdisjoint(_writers(other))
+
+
+def without_forgotten(merged: bytes, first: bytes, second: bytes) -> bytes:
+    """Return the union of two records without the subtotals of one that end before the later horizon of the other.
+
+    They would add to a value that has replaced them. A fill replaces none.
+    """
+    horizon = horizon_of(merged)
+    if not horizon or horizon_of(first) == horizon_of(second) or is_collected(merged):
+        return merged
+    anew = decode(max(first, second, key=horizon_of))
+    if not kernel.fills_yield(anew.dots):
+        return merged
+    state = decode(merged)
+    kept = {
+        dot: version
+        for dot, version in state.dots.items()
+        if version.kind != kernel.COUNTER or version.time >= horizon or dot in anew.dots
+    }
+    if not kept or len(kept) == len(state.dots):
+        return merged
+    return encode(kernel.trimmed(attrs.evolve(state, dots=kept)), merged[LOCAL_AT])
 
 
 def _writers(record: bytes) -> set[Actor]:

@@ -7,6 +7,8 @@ import pytest
 from dynacache.common.versioning.actors import ActorIssuer
 from dynacache.common.versioning.layout import decode
 from dynacache.config import StorageSettings
+from dynacache.core.datatypes.counter import increment
+from dynacache.core.datatypes.reading import read
 from dynacache.core.storage.engine import Engine
 from dynacache.core.versioning.records import packed
 from dynacache.core.versioning.records.horizons import horizon_of, with_horizon
@@ -79,3 +81,20 @@ def test_a_replica_stores_no_malformed_record_directly():
 def test_delete_anew_equals_a_delete_with_that_context(horizon):
     general = packed.delete(None, ActorIssuer(2), 900, 1, with_horizon(None, horizon), blind=True)
     assert packed.delete_anew(ActorIssuer(2), 900, 1, horizon) == general
+
+
+def split_counter():
+    """Return a counter with a subtotal of 100 before the horizon, and one of 5 after it."""
+    issuer = ActorIssuer(1)
+    _, old, _ = increment(None, issuer, 100, HORIZON - 1, 0, 1)
+    return increment(old, issuer, 5, 950, 0, 1)[1]
+
+
+@pytest.mark.parametrize(("flags", "total"), [(0, 12), (packed.FILL, 112)])
+def test_a_set_replaces_the_forgotten_part_of_a_counter_and_a_fill_does_not(flags, total):
+    _, seven = packed.write_anew(ActorIssuer(2), 900, 0, flags, b"\x07", 1, HORIZON)
+    merged = packed.merge(seven, split_counter())
+    assert read(merged, 1).content == bytes([total])
+    assert packed.merge(split_counter(), seven) == merged
+    assert packed.merge(merged, split_counter()) is merged
+    assert packed.merge(packed.union(seven, split_counter()), merged) == merged
