@@ -78,7 +78,8 @@ def replaces(record: bytes, other: bytes) -> bool:
 def without_forgotten(merged: bytes, first: bytes, second: bytes) -> bytes:
     """Return the union of two records without the subtotals of one that end before the later horizon of the other.
 
-    They would add to a value that has replaced them. A fill replaces none.
+    They would add to a value that has replaced them. They go as if the write had seen them, so with whatever is added
+    to them concurrently. A fill replaces none, but its tombstone does, like that of any expired value.
     """
     horizon = horizon_of(merged)
     if not horizon or horizon_of(first) == horizon_of(second) or is_collected(merged):
