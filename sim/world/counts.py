@@ -11,10 +11,9 @@ import attrs
 from dynacache.common.datatypes.operations import OPERATIONS
 from dynacache.common.namespaces.names import without_factor
 from dynacache.common.wire.messages import CALL, GET
-from dynacache.core.coordinator.transaction.batches import MISSED_IN_TRANSACTION
 from dynacache.core.events import Message
 from dynacache.core.node import Node
-from dynacache.core.runtime.misses import Miss
+from dynacache.core.runtime.misses import MISSED_IN_TRANSACTION, Miss
 
 from ..recording.evidence import NodeReport
 

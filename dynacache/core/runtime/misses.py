@@ -14,6 +14,9 @@ from dynacache.types import Level, MissReason, NodeId
 MISSES_LIMIT: Final = 2_048
 """How many misses a node remembers."""
 
+MISSED_IN_TRANSACTION: Final = "had no value in a transaction"
+"""The coordinator's answer, as ``explain`` shows it."""
+
 Miss = tuple[bytes, int, int, int, NodeId, "NodeId | dict[NodeId, str]"]
 """(key, hybrid milliseconds, level, reason, this node, the one other node that had nothing or the answers by node)."""
 

@@ -53,6 +53,7 @@ from dynacache.core.coordinator.request.parse import Request
 from dynacache.core.datatypes.sums import bounded, check_increment
 from dynacache.core.datatypes.text import joined
 from dynacache.core.events import ConnectionId, Message
+from dynacache.core.runtime.misses import MISSED_IN_TRANSACTION
 from dynacache.core.strong.group import Group
 from dynacache.core.strong.proposer import Operation
 from dynacache.core.strong.state import State
@@ -121,6 +122,7 @@ class KeyOperation(_Answered):
     namespace: NamespaceSettings
     repeated_version: int = 0
     """The version that an earlier attempt left, which the reply names instead of the current one."""
+    is_in_transaction: bool = False
 
     def apply(self, state: State) -> Message:
         """Apply the request, unless its operation id shows that it has been."""
@@ -143,7 +145,8 @@ class KeyOperation(_Answered):
             return
         turn = self.group.turn
         if reply[0] == MISS:
-            turn.count_miss(self.request.key, Level.STRONG, reply[MISS_REASON_AT], {})
+            answers = {turn.node_id: MISSED_IN_TRANSACTION} if self.is_in_transaction else {}
+            turn.count_miss(self.request.key, Level.STRONG, reply[MISS_REASON_AT], answers)
         else:
             turn.count_hit(self.request.key)
 

@@ -64,7 +64,7 @@ class _Register(Scope):
         self._require_declared(request[KEY_AT])
         parsed = outer.parse(request)
         parsed.operation_id = None
-        step = KeyOperation(outer.group, outer.connection, parsed.rid, parsed, outer.namespace)
+        step = KeyOperation(outer.group, outer.connection, parsed.rid, parsed, outer.namespace, is_in_transaction=True)
         operation: Operation = step
         operation.is_read = False
         reply: Message = operation.apply(self.state)
