@@ -1,9 +1,9 @@
 """Checks, without changing anything, whether a cluster has converged.
 
 A converged cluster has one member table and one catalogue, and no ring change, hint or request in progress. No
-partition is warming, stale or departing, every clock is trusted and every store is swept. The owners' Merkle trees
-are equal, except where a full store explains the difference. Behind a watermark they always differ, so there the
-entries are compared, and no write may be in doubt.
+partition is warming, stale or departing, no subtotals wait to be summed, every clock is trusted and every store is
+swept. The owners' Merkle trees are equal, except where a full store explains the difference. Behind a watermark they
+always differ, so there the entries are compared, and no write may be in doubt.
 
 The checkers compare records, but evictions and forgotten deletes show only in the trees, and trees that differ
 would keep anti-entropy busy forever.
@@ -14,6 +14,7 @@ from itertools import combinations, permutations
 
 from pyroaring import BitMap
 
+from dynacache.common.features import SUMS_RETIRED_ACTORS
 from dynacache.common.namespaces.names import without_factor
 from dynacache.common.placement.partitions import partition_of_key
 from dynacache.common.placement.table import MemberState
@@ -56,6 +57,7 @@ def unfinished(nodes: Sequence[Node], refused: Mapping[str, Collection[bytes]], 
 def _own(node: Node, waited_for: Mapping[str, tuple[bool, Collection[bytes]]], full: set[int]) -> str:
     """Describe one node's unfinished work. ``waited_for`` holds whether each node has room, and what it refused."""
     engine, ring = node.engine, node.ring.progress()
+    may_sum = node.cluster.version in SUMS_RETIRED_ACTORS
     counts = {
         "hints": sum(
             not _waits_for_room(without_factor(key), hint.record, *waited_for.get(target, (True, ())))
@@ -68,6 +70,7 @@ def _own(node: Node, waited_for: Mapping[str, tuple[bool, Collection[bytes]]], f
         "partitions to be filled": len(engine.warming),
         "stale partitions": len(engine.stale - BitMap(full)),
         "departing partitions": len(node.anti_entropy.departing),
+        "keys with subtotals to sum": 0 if node.cluster.has_lost_peer or not may_sum else len(node.local.split_keys),
     }
     for name, count in counts.items():
         if count:
