@@ -21,7 +21,7 @@ from dynacache.types import Level
 from .checkers import shares
 from .checkers.exemptions import used
 from .checkers.names import titled
-from .directed.catalogue import DIRECTED, PROMOTIONS, Directed
+from .directed.catalogue import BEYOND_SEEDS, DIRECTED, Directed
 from .faults.schedule import to_json
 from .faults.wording import counted, described, seconds
 from .play.command import register as register_play
@@ -119,7 +119,7 @@ def many(
         tally = run_many(first, seeds, count, values, progress)
     is_complete = tally.seeds == seeds
     checks_coverage = require_coverage or (tally.seeds >= SEEDS_ENOUGH and not values)
-    scenarios = DIRECTED if require_coverage else PROMOTIONS
+    scenarios = DIRECTED if require_coverage else BEYOND_SEEDS
     verdicts = tally.verdicts + (_run_directed(scenarios, tally) if checks_coverage and is_complete else Counter())
     if output == "json":
         _say(json.dumps(_tally_map(tally), sort_keys=True))

@@ -32,6 +32,7 @@ from dynacache.common.wire.messages import (
 )
 from dynacache.config import Config, StorageSettings
 from dynacache.core.coordinator.transaction.programs import REQUESTS_LIMIT, Interrupted
+from dynacache.core.runtime.misses import MISSED_IN_TRANSACTION
 from dynacache.core.security.grants import Grant, TokenRole
 from dynacache.core.security.rules import authorize
 from dynacache.core.versioning.records import packed
@@ -390,6 +391,8 @@ def test_a_program_on_one_key_of_a_strong_namespace():
     assert transact(cluster, [key, qualify("s", b"other")]).code == CrossPartition.code
     assert transact(teach(cluster), [key], [put(key, b"lost"), [GET, A]]).code == CrossPartition.code
     assert value(cluster, key) == b"256"
+    answers = {name: [miss[-1] for miss in node.turn.misses.latest] for name, node in cluster.nodes.items()}
+    assert [each == [{name: MISSED_IN_TRANSACTION}] for name, each in answers.items() if each] == [True]
 
 
 @pytest.mark.timeout(10)
