@@ -2,8 +2,8 @@
 
 Each table is written as soon as it is complete, and the README's figures are then derived from that page.
 
-It needs the ``bench`` extra, ``redis-server``, ``redis-benchmark`` and ``valkey-server``. The zones and the network
-faults need root and ``iproute2``. The hit ratios need a folder of traces, whose file names ``--help`` gives.
+It needs the ``bench`` extra, ``redis-server``, ``redis-benchmark``, ``valkey-server`` and ``memcached``. The zones and
+the network faults need root and ``iproute2``. The hit ratios need a folder of traces, whose names ``--help`` gives.
 
 The systems take turns in several rounds, and a table gives the median of each. A ratio divides the medians before they
 are rounded. Ratios depend on the processor, so compare releases only on one machine.
