@@ -18,6 +18,7 @@ Exits with 0 if everything held, 1 if not, and 2 if this machine cannot run it.
 
 import argparse
 import contextlib
+import gc
 import os
 import random
 import resource
@@ -43,6 +44,12 @@ class CannotRun(Exception):
 def say(line):
     sys.stdout.write(f"{line}\n")
     sys.stdout.flush()
+
+
+def stop_full_collections():
+    """One would traverse the whole history, and stop every client for seconds while its timeout runs."""
+    young, middle, _ = gc.get_threshold()
+    gc.set_threshold(young, middle, 2**31 - 1)
 
 
 def unpack_previous_release(folder):
@@ -102,6 +109,7 @@ def main():
         del os.environ["DYNACACHE_COMPILED"]  # The previous release runs as pure Python.
     _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (min(most_files, 10 * STORM_OPEN_CONNECTIONS), most_files))
+    stop_full_collections()
     repeat = f"just soak {arguments.duration} {arguments.seed}" + " --local-reads" * arguments.local_reads
     say(repeat)
     try:
