@@ -35,11 +35,12 @@ from dynacache.common.wire.codec import (
     pack_message,
     pieces_of_packed,
 )
-from dynacache.common.wire.messages import ERROR, GET, WRITE
+from dynacache.common.wire.messages import ERROR, GET, READ_REPLY, WRITE
 from dynacache.common.wire.pieces import LARGE_BYTES, Buffer, Pieces, pack_in_pieces
-from dynacache.common.wire.positions import WRITE_PAYLOAD_AT
+from dynacache.common.wire.positions import READ_ANSWERS_AT, WRITE_PAYLOAD_AT
 from dynacache.config import NetworkConfig
 from dynacache.core.admission.core import Admission
+from dynacache.core.coordinator.request.key_order import size_of
 from dynacache.core.events import (
     Close,
     Connect,
@@ -673,7 +674,9 @@ class DataLoop:
 
 
 def _pack(message: Message) -> memoryview | Pieces:
-    """Encode a message. Replicas, fallback nodes and a hint's target all get a large record from where it is."""
+    """Encode a message. Every peer that stores or reads a large record gets it from where it is."""
     if message[0] == WRITE and max(map(len, message[WRITE_PAYLOAD_AT]), default=0) > LARGE_BYTES:
+        return pack_in_pieces(message)
+    if message[0] == READ_REPLY and size_of(message[READ_ANSWERS_AT]) > LARGE_BYTES:
         return pack_in_pieces(message)
     return pack_in_place(message)

@@ -4,9 +4,23 @@ import attrs
 import pytest
 
 from dynacache.common.datatypes.operations import OPERATIONS
-from dynacache.common.wire.messages import CALL, DELETE, DONE, FORWARD_REPLY, GET, PAYLOAD_RAW, RESULT, SET, VALUE
+from dynacache.common.wire.messages import (
+    CALL,
+    DELETE,
+    DONE,
+    FORWARD_REPLY,
+    GET,
+    PAYLOAD_RAW,
+    READ_REPLY,
+    RESULT,
+    SET,
+    VALUE,
+)
+from dynacache.common.wire.pieces import LARGE_BYTES
+from dynacache.common.wire.positions import READ_ANSWERS_AT
 from dynacache.core.admission.reply_sizes import ReplySizes
 from dynacache.core.storage.memory.workspace import Use, Workspace
+from dynacache.server import data_loop
 from dynacache.server.peer_reads import LINK_PATIENCE_S, MEMORY_PATIENCE_S, PeerReads
 from dynacache.types import Level
 from tests.fake_cluster import CLIENT, FakeCluster
@@ -99,6 +113,26 @@ def test_a_read_waits_for_memory_but_is_answered_in_time(monkeypatch, is_forward
     assert claims[0] == (Use.REPLIES, 4)
     paced.cluster.run(MEMORY_PATIENCE_S)
     assert paced.cluster.replies[request[1]][0].payload == LARGE
+
+
+def test_a_large_record_is_sent_to_its_reader_without_a_copy(monkeypatch):
+    paced = Paced()
+    paced.entry = paced.owners[0]
+    value = bytes(LARGE_BYTES + 1)
+    assert paced.ask(set_message(b"k", value, level=Level.ALL))[0][0] == DONE
+    assert paced.cluster.nodes[paced.entry].engine.evictor.evict_one()
+    shared = []
+    perform = FakeCluster.perform
+
+    def record_and_perform(cluster, name, effects):
+        shared.extend(message for _, message in effects.shared)
+        perform(cluster, name, effects)
+
+    monkeypatch.setattr(FakeCluster, "perform", record_and_perform)
+    assert paced.ask([GET, b"k"])[0].payload == value
+    reply, *_ = (message for message in shared if message[0] == READ_REPLY)
+    (record,) = reply[READ_ANSWERS_AT]
+    assert any(buffer is record for buffer in data_loop._pack(reply).buffers)
 
 
 def call(name, *arguments, level=Level.ALL):

@@ -46,13 +46,15 @@ class ReplicaReads:
     before_reply: Callable[[ConnectionId], None]
     """Sends the acknowledgements that are being held for a connection."""
 
-    def read(self, connection: ConnectionId, message: Message, may_wait: bool = True) -> None:
-        """Answer a group of keys. The caller has checked the table digest."""
+    def read(
+        self, connection: ConnectionId, message: Message, has_large_records: bool = False, may_wait: bool = True
+    ) -> None:
+        """Answer a group of keys. The caller has checked the table digest, and says if their records are large."""
         turn = self.turn
         _, request_id, clock, _, _, payload = message[:6]
         self.accepts_clock(clock)
         if self.local.key_locks.is_active and may_wait and self._is_storing(payload):
-            self.jobs.start(self._read_when_stored(connection, message))
+            self.jobs.start(self._read_when_stored(connection, message, has_large_records))
             return
         answers: list[Any] = []
         if not turn.state.clock_safe:
@@ -73,15 +75,18 @@ class ReplicaReads:
             if summary := self.catalogue.recent.summary_for(connection):
                 reply = (*reply, summary)
         self.before_reply(connection)
-        turn.effects.send(connection, reply)
+        if has_large_records:  # a shared message is not copied into a frame
+            turn.effects.shared.append(((connection,), reply))
+        else:
+            turn.effects.send(connection, reply)
 
-    def _read_when_stored(self, connection: ConnectionId, message: Message) -> Job[None]:
+    def _read_when_stored(self, connection: ConnectionId, message: Message, has_large_records: bool) -> Job[None]:
         """Wait until a large transaction on one of the keys is stored, for at most half of the read's timeout."""
         read = unpack(Read, message)
         until_s = self.turn.now_s + min(read.remaining_ms, self.settings.longest_timeout_ms) / 1000 / 2
         while self.turn.now_s < until_s and self._is_storing(read.payload):
             yield Pause()
-        self.read(connection, message, may_wait=False)
+        self.read(connection, message, has_large_records, may_wait=False)
 
     def _is_storing(self, payload: Sequence[Any]) -> bool:
         return any(type(key) is bytes and self.local.key_locks.blocks(key, is_read=True) for key in payload[::2])
