@@ -46,10 +46,10 @@ def storing():
         yield state
 
 
-def silent_while_storing(reads, connection, message, read=ReplicaReads.read):
+def silent_while_storing(reads, *arguments, read=ReplicaReads.read):
     """Leave the reads to the other replica, so that no read repair helps."""
     if not reads.local.key_locks.is_active:
-        read(reads, connection, message)
+        read(reads, *arguments)
 
 
 @pytest.mark.parametrize("name", OVERTAKING)
