@@ -5,6 +5,8 @@ from pathlib import Path
 
 import attrs
 
+from dynacache.common.entropy import processor_now
+
 
 @attrs.define(eq=False)
 class CpuWait:
@@ -19,3 +21,8 @@ class CpuWait:
             _ran_ns, waited_ns, *_ = self.path.read_bytes().split()
             self._total_s = int(waited_ns) / 1e9
         return self._total_s
+
+
+def runnable_s() -> float:
+    """Return how long this thread has run, or has been ready to."""
+    return processor_now() + CpuWait().total_s()

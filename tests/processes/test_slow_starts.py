@@ -1,16 +1,25 @@
-"""A node that takes long to load its data directory."""
+"""A node that takes long to start, or to load its data directory."""
 
 import os
+import time
 
 import pytest
 
 from dynacache import Client
-from tests.processes.nodes import HOST, free_ports, nodes_in, until
+from tests.processes.nodes import HOST, founding, free_ports, nodes_in, until
 from tests.processes.slow_reads import SLOW_READS
 from tests.server.gateway.resp.link import Link, port_of
 from tests.server.gateway.web import Web
 
 pytestmark = [pytest.mark.slow, pytest.mark.processes]
+SUPERVISOR_START_S = 3
+SLOW_SUPERVISOR = f"""
+import sys
+import time
+
+while "--workers" in sys.orig_argv and time.thread_time() < {SUPERVISOR_START_S}:
+    pass
+"""
 
 
 def contents(directory):
@@ -47,3 +56,17 @@ def test_a_loading_node_logs_progress_answers_probes_and_stops_without_writing(t
         assert second.exit_code() == 0
         assert second.log("disk.loaded") == []
         assert contents(directory) == before
+
+
+def test_a_worker_gives_a_peer_that_is_down_the_time_to_start_its_supervisor_too(nodes, tmp_path, monkeypatch):
+    (tmp_path / "sitecustomize.py").write_text(SLOW_SUPERVISOR)
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path), prepend=os.pathsep)
+    ports = free_ports(2)
+    machine = nodes.start(ports[0], *founding(ports, ports[0]), "--workers", "1", "--name", "m")
+    peer = nodes.start(ports[1], *founding(ports, ports[1]))
+    nodes.agree([machine, peer])
+    peer.kill()
+    began_s = time.monotonic()
+    machine.terminate()
+    assert machine.exit_code() == 0
+    assert time.monotonic() - began_s > 3 * SUPERVISOR_START_S

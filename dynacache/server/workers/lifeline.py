@@ -11,7 +11,7 @@ import signal
 import sys
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Final
+from typing import Final, NamedTuple
 
 import attrs
 import trio
@@ -27,6 +27,13 @@ EXIT_RESTART: Final = 1
 
 0 means that it left the cluster, and any other code that it could not start or stop cleanly.
 """
+
+
+class Assignment(NamedTuple):
+    """The first message on the pipe."""
+
+    config: Config
+    supervisor_start_s: float
 
 
 @attrs.define
@@ -49,10 +56,12 @@ class _Lifeline:
 def work(run_node: Callable[[Config, Callable[[Server], Service]], int]) -> int:
     """Run a worker, and return the exit code for the supervisor."""
     signal.signal(signal.SIGHUP, signal.SIG_IGN)  # except while the server handles it
-    config: Config = pickle.load(sys.stdin.buffer)
+    assignment: Assignment = pickle.load(sys.stdin.buffer)
+    config = assignment.config
     lifelines: list[_Lifeline] = []
 
     def attach(server: Server) -> Service:
+        server.supervisor_start_s = assignment.supervisor_start_s
         lifelines.append(_Lifeline(server))
         return lifelines[0]
 

@@ -23,12 +23,13 @@ import trio
 from dynacache.config import Config
 from dynacache.core.events import Note
 from dynacache.errors import DataDirectoryRefused, DynacacheError
+from dynacache.server.cpu_wait import runnable_s
 from dynacache.server.logs import LogWriter
 from dynacache.server.memory import ResidentMemory
 from dynacache.server.server import SIGNALS
 from dynacache.server.systemd import Reporter, Send, State
 from dynacache.server.workers.division import divide
-from dynacache.server.workers.lifeline import EXIT_RESTART, RELOAD
+from dynacache.server.workers.lifeline import EXIT_RESTART, RELOAD, Assignment
 from dynacache.server.workers.states import WorkerStates
 
 _FIRST_DELAY_S: Final = 0.5
@@ -56,6 +57,8 @@ class _Supervisor:
     command: tuple[str, ...]
     note: Callable[[Note], None]
     systemd: Send | None = None
+    _start_s: float = attrs.field(factory=runnable_s, init=False)
+    """How long this process took to start."""
     _states: WorkerStates = attrs.field(init=False)
     _stop: trio.Event = attrs.field(factory=trio.Event, init=False)
     _reload: trio.Event = attrs.field(factory=trio.Event, init=False)
@@ -158,7 +161,7 @@ class _Supervisor:
         try:
             async with process.stdin, trio.open_nursery() as nursery:
                 with suppress(trio.BrokenResourceError):
-                    await process.stdin.send_all(pickle.dumps(config))
+                    await process.stdin.send_all(pickle.dumps(Assignment(config, self._start_s)))
                 nursery.start_soon(self._pass_on_reloads, process.stdin)
                 nursery.start_soon(self._stop_when_asked, process, _stop_limit_s(config), nursery.cancel_scope)
                 await process.wait()

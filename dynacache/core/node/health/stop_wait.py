@@ -78,7 +78,7 @@ class StopWait:
     limit_s: float
     has_disk: bool = False
     own_start_s: float = 0.0
-    """How long this process took to start and to load its data. Its peers probably need about as long."""
+    """How long this node took to start, with its supervisor and its data. Its peers probably need about as long."""
     asked_s: float | None = attrs.field(init=False, default=None)
     """When the stop was requested."""
     needed_by: list[NodeId] = attrs.field(init=False, factory=list)
