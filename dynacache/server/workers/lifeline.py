@@ -11,7 +11,7 @@ import signal
 import sys
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Final, NamedTuple
+from typing import Final
 
 import attrs
 import trio
@@ -22,18 +22,16 @@ from dynacache.errors import DynacacheError
 from dynacache.server.server import Server, Service
 
 RELOAD: Final = b"r"
+SUPERVISOR_START: Final = "_DYNACACHE_SUPERVISOR_START_S"
+"""The variable with the seconds that the supervisor took to start.
+
+It is not on the pipe, because a worker that restarts after the package was replaced is of another release.
+"""
 EXIT_RESTART: Final = 1
 """A worker that exits with this code or by a signal is restarted.
 
 0 means that it left the cluster, and any other code that it could not start or stop cleanly.
 """
-
-
-class Assignment(NamedTuple):
-    """The first message on the pipe."""
-
-    config: Config
-    supervisor_start_s: float
 
 
 @attrs.define
@@ -56,12 +54,11 @@ class _Lifeline:
 def work(run_node: Callable[[Config, Callable[[Server], Service]], int]) -> int:
     """Run a worker, and return the exit code for the supervisor."""
     signal.signal(signal.SIGHUP, signal.SIG_IGN)  # except while the server handles it
-    assignment: Assignment = pickle.load(sys.stdin.buffer)
-    config = assignment.config
+    config: Config = pickle.load(sys.stdin.buffer)
     lifelines: list[_Lifeline] = []
 
     def attach(server: Server) -> Service:
-        server.supervisor_start_s = assignment.supervisor_start_s
+        server.supervisor_start_s = float(os.environ.get(SUPERVISOR_START, 0))
         lifelines.append(_Lifeline(server))
         return lifelines[0]
 

@@ -29,7 +29,7 @@ from dynacache.server.memory import ResidentMemory
 from dynacache.server.server import SIGNALS
 from dynacache.server.systemd import Reporter, Send, State
 from dynacache.server.workers.division import divide
-from dynacache.server.workers.lifeline import EXIT_RESTART, RELOAD, Assignment
+from dynacache.server.workers.lifeline import EXIT_RESTART, RELOAD, SUPERVISOR_START
 from dynacache.server.workers.states import WorkerStates
 
 _FIRST_DELAY_S: Final = 0.5
@@ -144,6 +144,7 @@ class _Supervisor:
             # It imports the same code. It has its own session, so that Ctrl-C reaches only the supervisor.
             # Without buffers, a full log disk does not change its exit code.
             environment = os.environ | {"PYTHONPATH": os.pathsep.join(sys.path), "PYTHONUNBUFFERED": "1"}
+            environment[SUPERVISOR_START] = str(self._start_s)
             process = await trio.lowlevel.open_process(
                 [*self.command, *map(str, descriptors)],
                 stdin=subprocess.PIPE,
@@ -161,7 +162,7 @@ class _Supervisor:
         try:
             async with process.stdin, trio.open_nursery() as nursery:
                 with suppress(trio.BrokenResourceError):
-                    await process.stdin.send_all(pickle.dumps(Assignment(config, self._start_s)))
+                    await process.stdin.send_all(pickle.dumps(config))
                 nursery.start_soon(self._pass_on_reloads, process.stdin)
                 nursery.start_soon(self._stop_when_asked, process, _stop_limit_s(config), nursery.cancel_scope)
                 await process.wait()
